@@ -206,7 +206,7 @@ func declaredTrigger(env resourceflag.Environment, topic, subscription string, p
 		if err != nil {
 			return false, err
 		}
-		updated, err := c.SetTrigger(ctx, topic, subscription, r.webhookSecret.applyTo(next))
+		updated, err := f.Set(ctx, c.Client, topic, subscription, r.webhookSecret.applyTo(next))
 		return err == nil && updated.ModifiedAt != previous.ModifiedAt, f.FlagError(err)
 	}
 	r.cautions = func(ctx context.Context, c apiClient, creates bool) ([]string, error) {
@@ -216,7 +216,7 @@ func declaredTrigger(env resourceflag.Environment, topic, subscription string, p
 		return r.keptModeWarning(ctx, c, config)
 	}
 	r.create = func(ctx context.Context, c apiClient) error {
-		return f.FlagError(errorOf(c.SetTrigger(ctx, topic, subscription, r.webhookSecret.applyTo(config))))
+		return f.FlagError(errorOf(f.Set(ctx, c.Client, topic, subscription, r.webhookSecret.applyTo(config))))
 	}
 	r.allowed = func(o target.Options) error {
 		normal, err := trigger.Normalize(rest.TriggerConfig(&config))

@@ -1,6 +1,7 @@
 package resourceflag
 
 import (
+	"context"
 	"errors"
 	"strings"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -19,22 +21,22 @@ type Trigger struct {
 	client.TriggerConfig
 	webhook, forward, secretFile, secretEnv string
 	window, timeout, jobTimeout             units.Duration
-	concurrencyFlag                         *pflag.Flag
+	flags                                   *pflag.FlagSet
 }
 
 // Register adds the flags to fs.
 func (f *Trigger) Register(fs *pflag.FlagSet) {
+	f.flags = fs
 	fs.StringVar(&f.Lambda, "function", "", "`name` or ARN of a Lambda function")
 	fs.StringVar(&f.webhook, "webhook", "", "`URL` to POST messages to")
 	fs.StringVar(&f.Command, "command", "", "`name` of a command that the server defines with --trigger-command")
-	fs.BoolVar(&f.Result, "result", false, "store the standard output of --command as the result of its message")
+	fs.BoolVar(&f.Result, "result", false, "store the standard output of --command as the result of its message; on a job queue that is the default")
 	fs.StringVar(&f.forward, "forward", "", "`topic` or link to append the messages to, exactly once")
 	fs.StringVar(&f.secretFile, "secret-file", "", "`file` with the secret that signs a webhook's requests")
 	fs.StringVar(&f.secretEnv, "secret-env", "", "environment `variable` with the secret that signs a webhook's requests")
 	fs.IntVar(&f.BatchSize, "batch", 0, "maximum number of messages per call (default 10 for a function, 1000 with --forward, otherwise 1)")
 	fs.Var(&f.window, "window", "how long to wait for a batch to fill (default 0s)")
 	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of concurrent calls, or of unsettled jobs with --mode async (default 1 with --forward, otherwise 10)")
-	f.concurrencyFlag = fs.Lookup("concurrency")
 	fs.Var(&f.timeout, "call-timeout",
 		"timeout of each call to the target (default: 14m for a command, a synchronous function's timeout plus 10s, and at least 30s)")
 	fs.StringVar((*string)(&f.Mode), "mode", "", "`mode` of the trigger: sync waits for each call, and async hands over jobs that the target settles (default sync)")
@@ -61,15 +63,30 @@ func (f *Trigger) Config(env Environment) (c client.TriggerConfig, err error) {
 	return c, err
 }
 
+// Set creates or replaces a subscription's trigger. Unless --result is given, a command for single jobs of a job queue stores its
+// output, as with `job-queue work`. A backfill's does not, as with `backfill run`.
+func (f *Trigger) Set(ctx context.Context, c *client.Client, topic, subscription string, config client.TriggerConfig) (*client.Trigger, error) {
+	if config.Command != "" && config.BatchSize <= 1 && subscription == wire.JobQueueSubscription && !f.given("result") {
+		switch q, err := c.OpenJobQueue(ctx, topic, client.JobQueueConfig{}); {
+		case err == nil:
+			config.Result = !q.Backfill
+		case !errors.Is(err, client.ErrNotJobQueue) && !errors.Is(err, client.ErrTopicNotFound):
+			return nil, err
+		}
+	}
+	return c.SetTrigger(ctx, topic, subscription, config)
+}
+
 func needsOneTarget() error {
 	return exit.Usagef("specify exactly one of --function, --webhook, --command and --forward")
 }
 
 // OnlyConcurrency reports whether no other flag is set, which is valid for an SNS subscription.
 func (f *Trigger) OnlyConcurrency() bool {
-	given := f.concurrencyFlag != nil && f.concurrencyFlag.Changed
-	return given && *f == Trigger{TriggerConfig: client.TriggerConfig{Concurrency: f.Concurrency}, concurrencyFlag: f.concurrencyFlag}
+	return f.given("concurrency") && *f == Trigger{TriggerConfig: client.TriggerConfig{Concurrency: f.Concurrency}, flags: f.flags}
 }
+
+func (f *Trigger) given(flag string) bool { return f.flags != nil && f.flags.Changed(flag) }
 
 // ValidateConcurrency refuses a 0 if the flag is the only one. The server cannot, because a request omits it.
 func (f *Trigger) ValidateConcurrency() error {

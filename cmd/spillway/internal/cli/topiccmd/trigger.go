@@ -34,7 +34,7 @@ func triggerAdd(env *app.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, err := s.Client.SetTrigger(ctx, args[0], args[1], config)
+			t, err := f.Set(ctx, s.Client, args[0], args[1], config)
 			if config.Forward != nil && errors.Is(err, client.ErrSubscriptionNotFound) {
 				t, err = subscribeAndForward(ctx, env, s.Client, args[0], args[1], config)
 			}
