@@ -29,7 +29,7 @@ func (r *consumerRun) work(s *slot) {
 		}
 		d.result.owner = r
 		d.message.result = &d.result
-		if d.cancelled() {
+		if d.message.Cancelled() {
 			r.finishCancelled(s, d, nil, r.leases.isLost(d))
 			r.vacate(s, false)
 			continue
@@ -48,7 +48,7 @@ func (r *consumerRun) work(s *slot) {
 		switch {
 		case abandoned:
 			return // Run may have returned
-		case d.cancelled():
+		case d.message.Cancelled():
 			r.finishCancelled(s, d, err, lost)
 		case lost:
 			r.finishLost(s, d, err, completed)

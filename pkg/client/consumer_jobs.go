@@ -7,12 +7,7 @@ import (
 	"errors"
 )
 
-// cancelled reports whether the server has said that the message's job is cancelled.
-func (d *delivery) cancelled() bool {
-	return d.result.job != nil && d.result.job.cancelled.Err() != nil
-}
-
-// finishCancelled settles a cancelled job whose handler has returned err, or has not started. Its key keeps its place until then.
+// finishCancelled settles a cancelled job whose handler has returned err, or has not started. Until then, the job counts towards its key's limit.
 func (r *consumerRun) finishCancelled(s *slot, d *delivery, err error, lost bool) {
 	if stop, ok := errors.AsType[*StopError](err); ok {
 		r.fail(stop.Err)

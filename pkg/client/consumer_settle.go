@@ -196,7 +196,7 @@ func (r *consumerRun) settleAcks(
 func (r *consumerRun) finishAck(d *delivery, err error) {
 	d.result.job.noteRefusal(err)
 	switch {
-	case d.cancelled(): // if the ack has failed, the claim expires without harm
+	case d.result.job.isCancelled(): // if the ack has failed, the claim expires without harm
 		r.options.OnResult(d.message, ErrJobCancelled)
 	case err != nil:
 		r.reportFailure(d, err)

@@ -48,7 +48,7 @@ func (m *Received) InJobQueue() bool { return m.features.has(featureJobs) }
 
 // Cancelled reports whether the job's worker has learned that the job was cancelled. The handler's context then ends with the cause
 // ErrJobCancelled, and what the handler returns is discarded.
-func (m *Received) Cancelled() bool { return m.watched() != nil && m.watched().cancelled.Err() != nil }
+func (m *Received) Cancelled() bool { return m.watched().isCancelled() }
 
 // Progress reports how far the job has come. value is anything that encoding/json encodes in at most queue.MaxProgressBytes, except null.
 // The job's status shows it, and the next attempt gets it from LastProgress.

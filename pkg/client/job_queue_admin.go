@@ -16,8 +16,8 @@ func (c *Client) CreateJobQueue(ctx context.Context, name string, config wire.Jo
 	})
 }
 
-// OpenJobQueue is CreateJobQueue for a client with any right on the topic. It changes nothing, and fails with ErrTopicNotFound
-// if the queue does not exist.
+// OpenJobQueue returns the names of an existing job queue's parts, and compares config as CreateJobQueue does. It needs any right on
+// the topic, and fails with ErrTopicNotFound if the queue does not exist. To submit or run jobs, use Client.JobQueue.
 func (c *Client) OpenJobQueue(ctx context.Context, name string, config wire.JobQueueConfig) (*wire.JobQueue, error) {
 	out := new(wire.JobQueue)
 	return out, c.onTopic(ctx, name, &request{

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// checkInterval is how often a worker asks for cancels and sends progress where requests are free. Elsewhere it does not ask, and sends
-	// progress every meteredProgressInterval.
+	// checkInterval is how often a worker asks a server for cancels and sends progress. On Lambda each request is billed, so there
+	// it does not ask, and sends progress every meteredProgressInterval.
 	checkInterval           = time.Second
 	meteredProgressInterval = 5 * time.Second
 	// watchTimeout limits a check or a report of progress.
@@ -39,10 +39,11 @@ type jobWatch struct {
 
 	mu   sync.Mutex // guards the fields below, and the marked fields of each job
 	jobs map[*watchedJob]struct{}
-	// unsent has the latest progress of the jobs for which the server has not confirmed that.
+	// unsent has each job's latest progress, until the server has stored it.
 	unsent     map[*watchedJob]*json.RawMessage
 	reportedAt time.Time
-	polls      bool
+	// polls is set if the server lets workers ask for cancels.
+	polls bool
 	// failing is set from a failed request until one succeeds.
 	failing  bool
 	stopLoop context.CancelFunc
@@ -116,11 +117,14 @@ func (w *jobWatch) close() {
 	w.loops.Wait()
 }
 
+// isCancelled reports whether the server has said that the job is cancelled. j may be nil.
+func (j *watchedJob) isCancelled() bool { return j != nil && j.cancelled.Err() != nil }
+
 func (j *watchedJob) setProgress(value json.RawMessage) {
 	w := j.watch
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if _, held := w.jobs[j]; !held || j.cancelled.Err() != nil {
+	if _, held := w.jobs[j]; !held || j.isCancelled() {
 		return
 	}
 	if len(w.unsent) == 0 {
@@ -136,7 +140,7 @@ func (w *jobWatch) signal() {
 	}
 }
 
-// noteRefusal takes the error of a request with the job's receipt. j may be nil.
+// noteRefusal marks the job as cancelled if that is why a request with its receipt has failed. j may be nil.
 func (j *watchedJob) noteRefusal(err error) {
 	if j != nil && refusedAsCancelled(err) {
 		j.markCancelled()
@@ -153,22 +157,19 @@ func (j *watchedJob) bind(ctx context.Context) (_ context.Context, unbind func()
 	}
 }
 
+// loop sends progress and checks for cancels until ctx ends.
 func (w *jobWatch) loop(ctx context.Context) {
-	defer w.signal() // it may have taken the signal of the next loop
+	defer w.signal() // a new loop may have started, and this one may have received its signal
 	checkAt := time.Now().Add(checkInterval)
 	for ctx.Err() == nil {
-		reportAt, hasProgress := w.nextReport()
-		switch now := time.Now(); {
-		case hasProgress && !now.Before(reportAt):
-			w.report(ctx, w.takeTurn())
-			hasProgress = false
-			w.signal()
-			fallthrough // so that slow reports cannot keep the other jobs from their check
-		case !now.Before(checkAt):
+		if reportAt, hasProgress := w.nextReport(); hasProgress && !time.Now().Before(reportAt) {
+			w.report(ctx, w.beginReport())
+		}
+		if !time.Now().Before(checkAt) {
 			checkAt = w.checkIfDue(ctx)
 		}
 		next := checkAt
-		if hasProgress && reportAt.Before(next) {
+		if reportAt, hasProgress := w.nextReport(); hasProgress && reportAt.Before(next) {
 			next = reportAt
 		}
 		select {
@@ -189,22 +190,22 @@ func (w *jobWatch) nextReport() (at time.Time, hasProgress bool) {
 	return w.reportedAt.Add(interval), len(w.unsent) > 0
 }
 
-// takeTurn starts an interval between reports, and returns the jobs that have unsent progress.
-func (w *jobWatch) takeTurn() []*watchedJob {
+// beginReport restarts the interval until the next report, and returns the jobs that have unsent progress.
+func (w *jobWatch) beginReport() []*watchedJob {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.reportedAt = time.Now()
 	return slices.Collect(maps.Keys(w.unsent))
 }
 
-// checkIfDue asks about all jobs if nothing was heard of one of them for checkInterval. It returns when that may next be so.
+// checkIfDue asks about all jobs if nothing was heard of one of them for checkInterval. It returns the time of the next check.
 func (w *jobWatch) checkIfDue(ctx context.Context) (next time.Time) {
 	now := time.Now()
 	oldest := now
 	var jobs []*watchedJob
 	w.mu.Lock()
 	for j := range w.jobs {
-		if w.polls && j.cancelled.Err() == nil {
+		if w.polls && !j.isCancelled() {
 			jobs = append(jobs, j)
 			if j.checkedAt.Before(oldest) {
 				oldest = j.checkedAt
@@ -235,7 +236,7 @@ func (w *jobWatch) report(ctx context.Context, jobs []*watchedJob) {
 	w.noteOutcome(ctx, results, err)
 }
 
-// noteOutcome reports the first of consecutive failures. It leaves outages and lost claims to the extensions.
+// noteOutcome reports the first of consecutive failures. It omits outages and lost claims, which the extensions report.
 func (w *jobWatch) noteOutcome(ctx context.Context, results []error, err error) {
 	err = cmp.Or(err, firstFailure(results))
 	if ctx.Err() != nil {
@@ -273,7 +274,7 @@ func (w *jobWatch) flush(ctx context.Context, jobs ...*watchedJob) {
 }
 
 // flushAll is flush for all jobs.
-func (w *jobWatch) flushAll(ctx context.Context) { w.flush(ctx, w.takeTurn()...) }
+func (w *jobWatch) flushAll(ctx context.Context) { w.flush(ctx, w.beginReport()...) }
 
 // flush is jobWatch.flush for one job. j may be nil.
 func (j *watchedJob) flush(ctx context.Context) {

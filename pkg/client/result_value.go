@@ -22,7 +22,7 @@ type ResultFile struct {
 
 // Returning makes a Handler of a function that returns its result, for a Consumer, a LambdaHandler or a WebhookHandler. The result is:
 //
-//   - none for nil or a nil pointer, unless the function has called Received.SetResult;
+//   - none for a nil interface or pointer, unless the function has called Received.SetResult (a nil slice or map is a value);
 //   - the bytes of a string or a []byte;
 //   - the content of a ResultFile, or of a regular *os.File from its beginning, which is then closed;
 //   - the rest of a reader that has a method Len, such as a *bytes.Buffer;

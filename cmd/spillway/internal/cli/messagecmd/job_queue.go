@@ -9,14 +9,13 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -36,12 +35,11 @@ The commands for topics and subscriptions change or pause these. "spillway job" 
 }
 
 func jobQueueCreate(env *app.Env) *cobra.Command {
-	var topic resourceflag.Topic
-	var subscription resourceflag.Subscription
+	var f resourceflag.JobQueue
 	var c *cobra.Command
 	c = env.APICommand("create QUEUE", "Create a job queue (idempotent)", func(ctx context.Context, s *app.Connection, args []string) error {
-		topicConfig, topicErr := topic.Config(c.Flags())
-		subscriptionConfig, err := subscription.Config(env.FlagEnvironment())
+		topicConfig, topicErr := f.Topic.Config(c.Flags())
+		subscriptionConfig, err := f.Workers.Config(env.FlagEnvironment())
 		if err := cmp.Or(topicErr, err); err != nil {
 			return err
 		}
@@ -56,15 +54,8 @@ func jobQueueCreate(env *app.Env) *cobra.Command {
 By default a job has 5 attempts, keys share the workers fairly, and a result is kept for 7 days. The body of a job is freed when the
 job has ended and is an hour old. An existing queue is not changed: the exit code is 4 if it differs from a flag.`
 	c.Example = "  spillway job-queue create videos --max-in-flight-per-key 2 --max-deliveries 3"
-	fs, all := c.Flags(), pflag.NewFlagSet("", pflag.ContinueOnError)
-	topic.Register(fs, true)
-	subscription.Register(all)
-	subscription.RegisterFixed(all)
-	all.VisitAll(func(flag *pflag.Flag) {
-		if flag.Name != "filter" && !strings.HasSuffix(flag.Name, "-topic") { // the layout is fixed
-			fs.AddFlag(flag)
-		}
-	})
+	fs := c.Flags()
+	f.Register(fs)
 	for name, usage := range map[string]string{
 		"max-deliveries": "attempts after which a job has failed (default 5)",
 		"backoff":        "`delays` after the first, second, ... failed attempt; the last one repeats (default 1s,5s,30s,1m)",
@@ -129,28 +120,19 @@ func jobQueueList(env *app.Env) *cobra.Command {
 
 // jobQueuesAmong asks about every topic, because a listing does not say which are job queues.
 func jobQueuesAmong(ctx context.Context, env *app.Env, s *app.Connection, topics []*client.TopicEntry) ([]*wire.JobQueueStatus, error) {
-	const concurrentReads = 8
-	queues := make([]*wire.JobQueueStatus, len(topics))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(concurrentReads)
-	for i, t := range topics {
+	queues, err := parallel.Map(topics, func(t *client.TopicEntry) (q *wire.JobQueueStatus, _ error) {
 		if t.Link != nil {
-			continue
+			return nil, nil
 		}
-		g.Go(func() error {
-			return env.RetryWithTimeout(ctx, s, false, func(ctx context.Context) error {
-				q, err := s.Client.GetJobQueue(ctx, t.Name)
-				switch {
-				case err == nil:
-					queues[i] = q
-				case errors.Is(err, client.ErrNotJobQueue), errors.Is(err, client.ErrTopicNotFound):
-					return nil
-				}
-				return err
-			})
+		err := env.RetryWithTimeout(ctx, s, false, func(ctx context.Context) (err error) {
+			q, err = s.Client.GetJobQueue(ctx, t.Name)
+			return err
 		})
-	}
-	err := g.Wait()
+		if errors.Is(err, client.ErrNotJobQueue) || errors.Is(err, client.ErrTopicNotFound) {
+			return nil, nil
+		}
+		return q, err
+	})
 	return slices.DeleteFunc(queues, func(q *wire.JobQueueStatus) bool { return q == nil }), err
 }
 
@@ -181,7 +163,7 @@ If its job is cancelled, its processes get SIGTERM, and SIGKILL 2 seconds later.
 	c.Example = `  spillway job-queue work videos --workers 4 --input file --exec 'ffmpeg -i "$SPILLWAY_BODY_FILE" -f webm -'`
 	fs := c.Flags()
 	f.registerCommand(fs)
-	fs.BoolVar(&noResult, "no-result", false, "pass the command's standard output on, instead of storing it as the result")
+	fs.BoolVar(&noResult, "no-result", false, "print the command's standard output, instead of storing it as the result")
 	fs.BoolVar(&create, "create", false, "create the job queue if it does not exist")
 	fs.Uint64Var(&f.max, "max", 0, "stop after this many jobs have run; 0 = no limit")
 	fs.StringVar(&f.name, "name", "", "`name` of this worker in the subscription's status (default HOST:PID)")

@@ -112,7 +112,8 @@ func printResultAsJSON(ctx context.Context, s *app.Connection, status *client.Jo
 	return s.PrintLine(out, "")
 }
 
-// resultExit returns the command's outcome, and explains a missing result unless JSON has done so. finished is the code for that state.
+// resultExit returns the command's outcome, and explains a missing result unless JSON has done so. finished is the exit code for
+// client.JobFinished.
 func resultExit(env *app.Env, s *app.Connection, id string, status *client.JobStatus, finished exit.Code) error {
 	code, text := finished, "has ended without a result"
 	switch status.State {
