@@ -118,7 +118,7 @@ async function slowProblems(t, open) {
     await sleep(1000);
     return (await server.status("slow")).problems?.[0].cause ?? "";
   };
-  for (const end = Date.now() + 60_000; Date.now() < end; ) await workSlowly();
+  for (const end = Date.now() + 60_000; Date.now() < end;) await workSlowly();
   const rates = /arrived at .* per second and were finished at .* per second/;
   await eventually(async () => assert.match(await workSlowly(), rates));
 

@@ -99,7 +99,7 @@ function appWithWildcards(context) {
   const mixed = newRole(stack, 'Mixed');
   deployment.grant(mixed, Right.SEND, 'shop.*');
   const resources = ['*', 'arn:aws:execute-api:eu-west-1:111122223333:api/$default/POST/v1/topics/*'];
-  mixed.addToPolicy(new iam.PolicyStatement({ actions: ['execute-api:Invoke'], resources }));
+  mixed.addToPrincipalPolicy(new iam.PolicyStatement({ actions: ['execute-api:Invoke'], resources }));
   return { app, expected: resources.map((resource) => `AwsSolutions-IAM5[Resource::${resource}]`) };
 }
 
