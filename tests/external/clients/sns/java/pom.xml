@@ -8,17 +8,17 @@
     <dependency>
       <groupId>io.awspring.cloud</groupId>
       <artifactId>spring-cloud-aws-starter-sqs</artifactId>
-      <version>3.4.0</version>
+      <version>4.1.0</version>
     </dependency>
     <dependency>
       <groupId>io.awspring.cloud</groupId>
       <artifactId>spring-cloud-aws-starter-sns</artifactId>
-      <version>3.4.0</version>
+      <version>4.1.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-web</artifactId>
-      <version>3.5.0</version>
+      <version>4.0.7</version>
     </dependency>
   </dependencies>
 </project>

@@ -8,7 +8,7 @@
     <dependency>
       <groupId>io.awspring.cloud</groupId>
       <artifactId>spring-cloud-aws-starter-sqs</artifactId>
-      <version>3.4.0</version>
+      <version>4.1.0</version>
     </dependency>
   </dependencies>
 </project>
