@@ -208,7 +208,7 @@ func (l *policyLimit) Validate() *[]*string {
 		}
 	}
 	if own, ok := scope.Node().DefaultChild().(interface{ ManagedPolicyArns() *[]*string }); ok && own.ManagedPolicyArns() != nil {
-		arns, _ := awscdk.Stack_Of(scope).Resolve(own.ManagedPolicyArns()).([]any)
+		arns, _ := awscdk.Stack_Of(scope).Resolve(own.ManagedPolicyArns(), nil).([]any)
 		attached += len(arns)
 	}
 	if err := l.grantee.plan.CheckLimits(attached - len(l.grantee.managed)); err != nil {

@@ -78,7 +78,7 @@ func hasVariable(fn awslambda.Function, name string) bool {
 		return false
 	}
 	// The result of resource.Environment does not survive the conversion to Go and back.
-	resolved, _ := awscdk.Stack_Of(fn).Resolve(map[string]any{"environment": (*resource.CfnProperties())["environment"]}).(map[string]any)
+	resolved, _ := awscdk.Stack_Of(fn).Resolve(map[string]any{"environment": (*resource.CfnProperties())["environment"]}, nil).(map[string]any)
 	environment, _ := resolved["environment"].(map[string]any)
 	variables, _ := environment["variables"].(map[string]any)
 	return variables[name] != nil
