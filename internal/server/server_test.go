@@ -198,6 +198,7 @@ func TestCloseAbortsRequestsWhenItsContextEnds(t *testing.T) {
 		if a := <-produced; a.err == nil && a.status < 400 {
 			t.Errorf("the aborted request: got %+v, want a failure", a)
 		}
+		time.Sleep(time.Second) // net/http lingers on a connection with an unread body, and the bubble must outlast that
 	})
 }
 
