@@ -15,7 +15,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -362,27 +361,30 @@ func (s Sources) Locate(err error) error {
 	return exit.Usagef("%s: %s", s.Source(err), strings.TrimPrefix(exit.Line(err, ""), "--"))
 }
 
-// FlagError rewrites pflag's error for an invalid value, which names the Go function that failed, in terms that a user
-// knows.
+// FlagError rewrites pflag's error for an invalid value, so that it begins with the flag. For a number or a switch it also shows
+// the value. Other values may be secrets.
 func FlagError(err error) error {
-	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-		cause := errors.Unwrap(invalid)
-		if number := new(strconv.NumError); errors.As(cause, &number) {
-			what := "a whole number"
-			switch invalid.GetFlag().Value.Type() {
-			case "bool":
-				what = "true or false"
-			case "float64":
-				what = "a number"
-			case "uint64", "uintSlice":
-				what = "a non-negative whole number"
-			}
-			cause = fmt.Errorf("%q is not %s", invalid.GetValue(), what)
-			if errors.Is(number, strconv.ErrRange) {
-				cause = fmt.Errorf("%q is out of range", invalid.GetValue())
-			}
-		}
-		err = fmt.Errorf("--%s: %w", invalid.GetFlag().Name, cause)
+	invalid, ok := errors.AsType[*pflag.InvalidValueError](err)
+	if !ok {
+		return err
 	}
-	return err
+	cause, value := errors.Unwrap(invalid), invalid.GetValue()
+	switch kind := strings.TrimSuffix(invalid.GetFlag().Value.Type(), "Slice"); kind {
+	case "bool":
+		cause = fmt.Errorf("%q is not true or false", value)
+	case "float64":
+		cause = fmt.Errorf("%q is not a number", value)
+	case "int", "int64", "uint", "uint32", "uint64":
+		switch unsigned := kind[0] == 'u'; {
+		case isDigits(value), !unsigned && isDigits(strings.TrimPrefix(value, "-")):
+			cause = fmt.Errorf("%q is out of range", value)
+		case unsigned:
+			cause = fmt.Errorf("%q is not a non-negative whole number", value)
+		default:
+			cause = fmt.Errorf("%q is not a whole number", value)
+		}
+	}
+	return fmt.Errorf("--%s: %w", invalid.GetFlag().Name, cause)
 }
+
+func isDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
