@@ -138,7 +138,7 @@ test("a proxy as the global dispatcher carries API requests, uploads and downloa
     socket.pipe(upstream).pipe(socket);
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const agent = new ProxyAgent(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  const agent = new ProxyAgent({ uri: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, proxyTunnel: true });
   install(t, agent);
   t.after(() => agent.destroy().then(() => server.close()));
   producer.send(onePiece);

@@ -33,7 +33,7 @@ test("reaches the server through a proxy, as the README describes", async () => 
     socket.pipe(net.connect(port, hostname)).pipe(socket);
   });
   await once(proxy.listen(0, "127.0.0.1"), "listening");
-  const dispatcher = new EnvHttpProxyAgent({ httpProxy: `http://127.0.0.1:${proxy.address().port}`, noProxy: "" });
+  const dispatcher = new EnvHttpProxyAgent({ httpProxy: `http://127.0.0.1:${proxy.address().port}`, noProxy: "", proxyTunnel: true });
   try {
     const client = new Client(endpoint, { token, fetch: (url, init) => fetch(url, { ...init, dispatcher }) });
     await client.createTopic(crypto.randomUUID());
