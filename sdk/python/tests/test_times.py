@@ -5,7 +5,7 @@ import re
 import unittest
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, timezone
-from typing import get_args, get_type_hints, is_typeddict
+from typing import TypeAliasType, get_args, get_type_hints, is_typeddict
 
 import spillway
 from spillway import ConflictError, Message, aread, read, testing
@@ -32,7 +32,9 @@ def public_functions() -> Iterator[tuple[str, object]]:
 
 def leaf_types(path: str, hint: object) -> Iterator[tuple[str, object]]:
     """Yields the types that an annotation is made of, each with the path of its field."""
-    if is_typeddict(hint):
+    if isinstance(hint, TypeAliasType):
+        yield from leaf_types(path, hint.__value__)
+    elif is_typeddict(hint):
         for name, field in get_type_hints(hint).items():
             yield from leaf_types(f"{path}.{name}", field)
     elif get_args(hint):
