@@ -82,6 +82,15 @@ func commandList(commands []*cobra.Command) string {
 	return list.String()
 }
 
+// asListed keeps pflag from printing "[=true|false]" after a switch, which would narrow every description. pflag recognizes a switch by
+// a method that the wrapper hides.
+func asListed(f pflag.Flag) *pflag.Flag {
+	if f.Value.Type() == "bool" {
+		f.Value = struct{ pflag.Value }{f.Value}
+	}
+	return &f
+}
+
 // addFlags lists the flags of c by group, then those that are in no group, and then the global ones.
 func (u *usage) addFlags(c *cobra.Command, groups []flagGroup) {
 	local, global := c.LocalFlags(), c.InheritedFlags()
@@ -92,7 +101,7 @@ func (u *usage) addFlags(c *cobra.Command, groups []flagGroup) {
 		fs.SortFlags = false
 		for _, name := range names {
 			if f := c.Flag(name); f != nil && !listed[name] {
-				fs.AddFlag(f)
+				fs.AddFlag(asListed(*f))
 				listed[name] = true
 			}
 		}
