@@ -2,21 +2,30 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from .downloads import RemoteBody
 from .received import Cancellation, Message
 from .types import Json
 
 if TYPE_CHECKING:
-    from .progress import Reporter
     from .results import EncodedResult, ResultEncoder
 
 OVERDUE_GRACE = 5  # how long a cancelled handler may take to return, before the consumer continues without it
 RESULTS, JOBS, CANCEL_POLL = "results", "jobs", "cancel-poll"  # the features that the server announces
+
+
+class Reports(Protocol):
+    """What a job's handler and its settlement need from a Reporter, whose module imports this one."""
+
+    def report(self, delivery: Delivery, value: bytes) -> None: ...
+
+    def hurry(self) -> None: ...
+
+    def flush(self, deliveries: Iterable[Delivery], cutoff: float) -> None: ...
 
 
 @dataclass(slots=True, eq=False)
@@ -29,7 +38,7 @@ class Delivery:
     claim_ends: float
     expires: float | None  # when the message's time to live ends
     features: frozenset[str] = frozenset()
-    reporter: Reporter | None = None  # set in a job queue
+    reporter: Reports | None = None  # set in a job queue
     job_cancelled: bool = False  # the server has said so; the claim is kept until the handler has returned
     download: RemoteBody | None = None  # set while a consumer downloads the body for the handler
     lost: bool = False
