@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple, Self
 
 from .base import log, names_in
-from .deliveries import JOBS, RESULTS, Delivery
+from .deliveries import JOBS, RESULTS, Delivery, Reports
 from .errors import JobCancelledError, new_error
 from .outcomes import (
     NOT_DOWNLOADED,
@@ -20,7 +20,6 @@ from .outcomes import (
     stack_trace_of,
     unwrap,
 )
-from .progress import Reporter
 from .received import OTHER_PROCESS, Message
 from .results import Result, ResultEncoder, result_of
 from .runtime import wait_blocking, wait_in_loop
@@ -73,7 +72,7 @@ async def call_handler(
     return None
 
 
-def report_progress(reporter: Reporter, delivery: Delivery, process: int, value: bytes) -> None:
+def report_progress(reporter: Reports, delivery: Delivery, process: int, value: bytes) -> None:
     if process != os.getpid():  # a forked process has no thread that would send it
         raise new_error("unsupported", OTHER_PROCESS)
     reporter.report(delivery, value)
