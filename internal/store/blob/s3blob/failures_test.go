@@ -79,7 +79,7 @@ func TestPutUnderFaults(t *testing.T) {
 		{name: "stored, and the head fails", on: []on{{"head", 0, cutOff}}, want: success, stored: true, ops: "put head head head"},
 		{name: "corrupted in transit", on: []on{{"put", 0, s3Error(400, "BadDigest")}}, want: queue.KindUnavailable, ops: "put"},
 		{name: "access denied", on: []on{{"put", 0, s3Error(403, "AccessDenied")}}, want: queue.KindUnavailable, ops: "put"},
-		{name: "credentials expired", on: []on{{"put", 0, s3Error(400, "ExpiredToken")}}, want: queue.KindUnavailable, ops: "put"},
+		{name: "credentials expired", on: []on{{"put", 0, s3Error(400, "ExpiredToken")}}, want: queue.KindUnavailable, ops: "put put put"},
 		{name: "no such bucket", on: []on{{"put", 0, s3Error(404, "NoSuchBucket")}}, want: queue.KindInternal, ops: "put"},
 		{name: "full", on: []on{{"put", 0, s3Error(507, "InsufficientStorage")}}, want: queue.KindFull, ops: "put"},
 		{name: "a 200 that is not S3's", on: []on{{"put", 0, respond(200, "<html>sign in</html>")}}, want: queue.KindOutcomeUnknown, ops: "put head"},
