@@ -31,7 +31,7 @@ func TestGrants(t *testing.T) {
 	const monitor = "getIdentity getTopic listSegments listReaderGroups getReaderGroup dryRunTopic"
 	const readOnly = monitor + ` listSubscriptions getSubscription listPending getMessageStatus listSchedules getSchedule listRedrives
 		getRedrive peek getMessage getResult readRecords follow pollSegments listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons
-		dryRunSubscription dryRunRedrive`
+		dryRunSubscription dryRunRedrive getJobQueue getJob`
 	// The roles share the topic, so those that purge or fence it come last.
 	for _, c := range []struct{ role, operations string }{
 		{"none", ""},
@@ -40,9 +40,9 @@ func TestGrants(t *testing.T) {
 		{"consume", "getTopic getSubscription claim ack release extend"},
 		{"monitor", monitor},
 		{"readonly", readOnly},
-		{"right-read", readOnly + " openapi"},
+		{"right-read", readOnly + " openapi openJobQueue"},
 		{"right-produce", `getIdentity openapi getTopic listSegments produce produceRaw createUploads submitReferences editDelayed
-			cancelDelayed replaceNamed cancelNamed`},
+			cancelDelayed replaceNamed cancelNamed openJobQueue getJob cancelJob retryJob`},
 		{"routes", "listTriggers"},
 		{"link", "setLink getLink deleteLink"},
 		{"pause", "pauseTopic resumeTopic pauseSubscription resumeSubscription"},
@@ -83,7 +83,9 @@ type grantFixture struct {
 func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 	t.Helper()
 	const topic = "/v1/topics/orders"
-	for _, name := range []string{"orders", "orders2", "other"} {
+	d.call(t, "PUT", topic+"/job-queue", object{"topic": object{"default_delay": 900}}).into(t, new(object))
+	d.call(t, "PUT", topic+"/subscriptions/s", object{"visibility_timeout": 900}).into(t, new(object))
+	for _, name := range []string{"orders2", "other"} {
 		d.topic(t, name, object{"default_delay": 900}, object{"visibility_timeout": 900})
 	}
 	var redrive struct{ ID string }
@@ -125,7 +127,7 @@ func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 		deployment: d,
 		parameters: strings.NewReplacer("{subscription}", "s", "{group}", "g", "{schedule}", "daily", "{segment}", segment, "/named", "/named?name=reminder",
 			"messages/{id}", "messages/"+sent[0].ID, "delayed/{id}", "delayed/"+sent[3].DelayedID, "redrive/{id}", "redrive/"+redrive.ID,
-			"results/{id}", "results/"+job.ID+"?topic=other&subscription=lookup"),
+			"jobs/{id}", "jobs/"+sent[0].ID, "results/{id}", "results/"+job.ID+"?topic=other&subscription=lookup"),
 		bodies: map[string]object{
 			"produce":            {"messages": []object{ready}},
 			"createUploads":      uploads,
@@ -133,6 +135,7 @@ func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 			"editDelayed":        {"delay": 800},
 			"replaceNamed":       {"delay": 900},
 			"claim":              {},
+			"openJobQueue":       {},
 			"dryRunTopic":        {"purge": true},
 			"dryRunSubscription": {"purge": true},
 			"ack":                {"receipts": []string{claimed[0].Receipt}},
