@@ -57,6 +57,6 @@ func TestHealth(t *testing.T) {
 		go run()
 		r.until("a run after a failure consumes", allDone(3))
 		expect(0, ConsumerHealth{State: ConsumerRunning, Healthy: true})
-		t.Cleanup(func() { <-r.done })
+		t.Cleanup(func() { <-r.done }) //nolint:errcheck // this only waits for the run
 	})
 }

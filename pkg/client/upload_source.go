@@ -97,7 +97,7 @@ func (s *uploadSource) piece(ctx context.Context, pos, size int64, allocate func
 	case err = <-done:
 	case <-ctx.Done():
 		if s.seeker != nil { // it is about to be rewound, and does not wait for a writer as a pipe does
-			<-done
+			<-done //nolint:errcheck // the cancellation is the error
 		}
 	}
 	switch {

@@ -345,7 +345,11 @@ func (c *copies) checkFiles() {
 		return
 	}
 	w.count("archives checked")
-	for seg := range meta.Records[*record.Segment](w.background(), w.rawMeta, record.SegmentsOf(topic)) {
+	for seg, err := range meta.Records[*record.Segment](w.background(), w.rawMeta, record.SegmentsOf(topic)) {
+		if err != nil {
+			w.violation("errors", "list the segments of %s: %v", topic, err)
+			return
+		}
 		head, _, err := meta.Fetch[*record.Head](w.background(), w.rawMeta, record.HeadKey(seg.ID))
 		if err != nil {
 			w.violation("errors", "read the head of %s: %v", seg.ID, err)

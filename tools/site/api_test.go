@@ -35,7 +35,7 @@ func TestAPIPagesCoverTheDocument(t *testing.T) {
 		}
 	}
 	for _, name := range api.Components.Schemas["ErrorCode"].Value.Enum {
-		wantIn(t, s, "api/errors.md", fmt.Sprintf("| `%s` |", name))
+		wantIn(t, s, "api/errors.md", fmt.Sprintf("| %#q |", name))
 	}
 	wantIn(t, s, "api/errors.md", "| `throttled` | 429, retryable |")
 	wantIn(t, s, "api/index.md", "`Authorization: Bearer …`")

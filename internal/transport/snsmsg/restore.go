@@ -29,8 +29,9 @@ func IsRestoreToken(token string) bool { return strings.HasPrefix(token, restore
 
 // RestoreToken returns the token that restores a removed subscription on the same topic until it expires.
 func (s *Signer) RestoreToken(topic queue.TopicID, sub record.SNSSubscription, expires queue.Millis) string {
-	content, _ := json.Marshal(restoreToken{expires, sub}) // strings, numbers and booleans always encode
-	return restorePrefix + base64.RawURLEncoding.EncodeToString(s.restoreCipher().Seal(nil, nil, content, []byte(topic)))
+	content, _ := json.Marshal(restoreToken{expires, sub})             // strings, numbers and booleans always encode
+	sealed := s.restoreCipher().Seal(nil, nil, content, []byte(topic)) //nolint:gosec // this cipher chooses a random nonce itself
+	return restorePrefix + base64.RawURLEncoding.EncodeToString(sealed)
 }
 
 // OpenRestoreToken returns the settings in a RestoreToken, or false if it is forged, expired or for another topic.

@@ -297,7 +297,10 @@ func (a *application) verify() {
 // readLog waits until no message of a topic is delayed, and returns all messages, with each segment before its successors.
 func (a *application) readLog(topic string) (log []*client.Received) {
 	wait.For(a.t, "the delayed messages to be promoted", func() bool {
-		for range a.api.ListDelayed(a.t.Context(), topic) {
+		for _, err := range a.api.ListDelayed(a.t.Context(), topic) {
+			if err != nil {
+				a.t.Logf("listing the delayed messages: %v", err)
+			}
 			return false
 		}
 		return true

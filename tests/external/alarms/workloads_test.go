@@ -27,8 +27,8 @@ type workload struct {
 }
 
 const (
-	ordered    = `{"ordering": "key"}`
-	fiveMinute = 5 * time.Minute
+	ordered = `{"ordering": "key"}`
+	slowJob = 5 * time.Minute
 )
 
 var errTransient = errors.New("connection reset")
@@ -90,17 +90,17 @@ var healthy = []workload{
 	{name: "long-job", start: func(a *app) {
 		a.create(`{}`, `{}`)
 		a.produceEvery(7*time.Minute, 1)
-		a.consume(1, a.work(fiveMinute))
+		a.consume(1, a.work(slowJob))
 	}},
 	{name: "long-job-pool", start: func(a *app) {
 		a.create(`{}`, `{}`)
 		a.produceEvery(10*time.Minute, 16)
-		a.consume(8, a.work(fiveMinute))
+		a.consume(8, a.work(slowJob))
 	}},
 	{name: "long-job-backlog", start: func(a *app) {
 		a.create(`{}`, `{"max_latency": 1800}`)
 		a.produceEvery(20*time.Minute, 8)
-		a.consume(2, a.work(fiveMinute))
+		a.consume(2, a.work(slowJob))
 	}},
 	{name: "long-job-ordered", explanation: wire.ProblemKeyHeld, start: func(a *app) {
 		a.create(`{}`, ordered)
@@ -109,12 +109,12 @@ var healthy = []workload{
 			a.sleep(time.Minute)
 			a.produceKey("account", 1)
 		})
-		a.consume(2, a.work(fiveMinute))
+		a.consume(2, a.work(slowJob))
 	}},
 	{name: "long-job-sqs", start: func(a *app) {
 		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "600"})
 		a.every(6*time.Minute, a.sendToQueue)
-		a.receiveFromQueue(func() bool { return a.sleep(fiveMinute) })
+		a.receiveFromQueue(func() bool { return a.sleep(slowJob) })
 	}},
 	{name: "declared-long-job-sqs", start: func(a *app) {
 		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "3600"})
@@ -136,13 +136,13 @@ var healthy = []workload{
 			a.sendToQueue()
 			a.sendToQueue()
 		})
-		a.receiveFromQueue(func() bool { return a.sleep(fiveMinute) })
+		a.receiveFromQueue(func() bool { return a.sleep(slowJob) })
 	}},
 	{name: "short-pause", explanation: wire.ProblemPaused, start: func(a *app) {
 		a.create(`{}`, `{}`)
 		a.produceEvery(30*time.Second, 1)
 		a.consume(8, succeed)
-		a.after(fiveMinute, func() { a.check(a.client.PauseSubscription(a.ctx, a.name, worker)) })
+		a.after(5*time.Minute, func() { a.check(a.client.PauseSubscription(a.ctx, a.name, worker)) })
 		a.after(15*time.Minute, func() { a.check(a.client.ResumeSubscription(a.ctx, a.name, worker)) })
 	}},
 	{name: "maintenance", explanation: wire.ProblemPaused, start: func(a *app) {
@@ -169,7 +169,7 @@ var healthy = []workload{
 	{name: "burst", start: func(a *app) {
 		a.create(`{}`, `{}`)
 		a.produceEvery(30*time.Second, 1)
-		a.after(fiveMinute, func() { a.produce(120) })
+		a.after(5*time.Minute, func() { a.produce(120) })
 		a.consume(1, a.work(5*time.Second))
 	}},
 	{name: "rush-hour", start: func(a *app) { // messages arrive at twice the capacity for five minutes
@@ -252,7 +252,7 @@ var incidents = []workload{
 		a.every(time.Minute, func() { a.send(refund("job")) })
 		a.consume(8, fail)
 	}},
-	{name: "all-fail-dead-letters", severity: wire.SeverityError, cause: wire.ProblemDeadLetters, errorBy: fiveMinute, start: func(a *app) {
+	{name: "all-fail-dead-letters", severity: wire.SeverityError, cause: wire.ProblemDeadLetters, errorBy: 5 * time.Minute, start: func(a *app) {
 		a.createWithDeadLetters()
 		a.produceEvery(50*time.Second, 4)
 		a.consume(8, fail)
