@@ -73,7 +73,7 @@ func startDjangoShop(t *testing.T) *djangoShop {
 
 	s.manage = command{args: []string{python + "/python", filepath.Join(dir, "manage.py")}, env: append(env, "SPILLWAY_ENDPOINT="+server.URL())}
 	s.worker, s.web = s.manage.start(t, "worker"), s.manage.start(t, "runserver", "--noreload", s.addr)
-	s.web.awaitOutput("Starting development server")
+	s.web.awaitOutput("Starting WSGI development server")
 	return s
 }
 
