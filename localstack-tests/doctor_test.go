@@ -206,11 +206,9 @@ func (p *program) diagnose(t *testing.T, code int, args ...string) map[string]st
 // doctor checks that a healthy deployment has no findings, and that each defect produces its own finding.
 func doctor(t *testing.T, p *program, d *deployment) {
 	s := newResourceEditor(t, d)
-	// Restore the compactor's schedule, which other subtests changed. Then apply the parts of the template that
+	// Restore the compactor's schedule, which other subtests changed. Then apply the part of the template that
 	// emulators ignore, which the doctor would also report.
 	s.schedule(t, "Compactor", "rate(5 minutes)", schedulertypes.ScheduleStateEnabled)
-	s.ttl(t, true)
-	s.recovery(t, true)
 	s.lifecycle(t, 0)
 	if found := p.diagnose(t, 0, "--stack", d.stack); len(found) != 0 {
 		t.Fatalf("healthy: %v", found)

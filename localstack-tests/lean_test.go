@@ -33,8 +33,7 @@ func lean(t *testing.T, w *deployer, p *program, d *deployment) {
 		p.run(t, 0, "", "fsck", "--aws", "--table", d.TableName, "--bucket", d.BucketName, "--bodies")
 	})
 	t.Run("the doctor", func(t *testing.T) {
-		// Emulators ignore these parts of the template.
-		s.ttl(t, true)
+		// Emulators ignore this part of the template.
 		s.lifecycle(t, 0)
 		s.resetAlarms(t)
 		if found := p.diagnose(t, 0, "--stack", d.stack); len(found) != 0 {

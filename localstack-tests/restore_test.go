@@ -18,6 +18,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	dynamotypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
@@ -108,12 +109,15 @@ func TestRestoredStack(t *testing.T) {
 }
 
 // backUpTable copies the table, and returns an endpoint of DynamoDB that restores this state, with a restore window of an hour.
-// The emulator keeps no history: its window is the current second, and it restores a table as it is now.
+// The emulator's own window begins only with the table.
 func (s *resourceEditor) backUpTable(t *testing.T) string {
 	t.Helper()
 	backup := s.TableName + "-backup"
 	done[*dynamodb.RestoreTableToPointInTimeOutput](t)(s.dynamodb.RestoreTableToPointInTime(t.Context(), &dynamodb.RestoreTableToPointInTimeInput{
 		SourceTableName: &s.TableName, TargetTableName: &backup, UseLatestRestorableTime: aws.Bool(true),
+	}))
+	done[*dynamodb.UpdateContinuousBackupsOutput](t)(s.dynamodb.UpdateContinuousBackups(t.Context(), &dynamodb.UpdateContinuousBackupsInput{
+		TableName: &backup, PointInTimeRecoverySpecification: &dynamotypes.PointInTimeRecoverySpecification{PointInTimeRecoveryEnabled: aws.Bool(true)},
 	}))
 	target, err := url.Parse(s.url)
 	if err != nil {

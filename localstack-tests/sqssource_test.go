@@ -76,9 +76,7 @@ func TestSQSSource(t *testing.T) {
 	t.Run("a trigger and a split", func(t *testing.T) { sourceUnderLoad(t, d, queue.QueueURL, granted) })
 
 	s.tick(t) // the doctor expects a recent run of the leader
-	// Emulators ignore these parts of the template.
-	s.ttl(t, true)
-	s.recovery(t, true)
+	// Emulators ignore this part of the template.
 	s.lifecycle(t, 0)
 	s.resetAlarms(t)
 	if found := newProgram(t, w, d).diagnose(t, 0, "--stack", d.stack); len(found) != 0 {

@@ -54,12 +54,12 @@ func (s *resourceEditor) requiresTLS(t *testing.T) {
 	}
 }
 
-// restored restores a table by hand, and switches to it with a plain deployment. The emulator restores a table as it is now, so
-// the loss comes after that.
+// restored restores a table by hand, and switches to it with a plain deployment.
 func restored(t *testing.T, w *deployer, d *deployment) {
 	s := newResourceEditor(t, d)
 	d.produce(t, "shared", object{"body": "RRR" + noise(50_000)})
-	at := time.Now().Add(-time.Second)
+	at := time.Now()
+	time.Sleep(time.Second) // S3 reports the time of a deletion in whole seconds
 	table := d.TableName + "-restored"
 	done[*dynamodb.RestoreTableToPointInTimeOutput](t)(s.dynamodb.RestoreTableToPointInTime(t.Context(), &dynamodb.RestoreTableToPointInTimeInput{
 		SourceTableName: &d.TableName, TargetTableName: &table, RestoreDateTime: aws.Time(at),
