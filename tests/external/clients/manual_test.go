@@ -64,13 +64,13 @@ func (w manualWorker) withPriorities(t *testing.T, code, language string) string
 	if err != nil {
 		t.Fatal(err)
 	}
-	row, imports := "Python", "PriorityConsumer, Source,"
+	row, imports := "Python", "PriorityConsumer, Source"
 	if language == "ts" {
-		row, imports = "TypeScript", "PriorityConsumer,"
+		row, imports = "TypeScript", "PriorityConsumer"
 	}
 	_, constructor, _ := strings.Cut(string(text), "\n| "+row+" | `")
 	constructor, _, _ = strings.Cut(constructor, "`")
-	code = strings.Replace(code, "Consumer,", imports, 1)
+	code = strings.Replace(code, "Client, Consumer", "Client, "+imports, 1)
 	return regexp.MustCompile(`(new )?Consumer\(.*\)`).ReplaceAllLiteralString(code, constructor)
 }
 
