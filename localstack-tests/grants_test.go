@@ -127,6 +127,8 @@ func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 		deployment: d,
 		parameters: strings.NewReplacer("{subscription}", "s", "{group}", "g", "{schedule}", "daily", "{segment}", segment, "/named", "/named?name=reminder",
 			"messages/{id}", "messages/"+sent[0].ID, "delayed/{id}", "delayed/"+sent[3].DelayedID, "redrive/{id}", "redrive/"+redrive.ID,
+			"/dead-letters/dry-run", "/dead-letters/dry-run", "/dead-letters/reasons", "/dead-letters/reasons?subscription=s",
+			"/dead-letters", "/dead-letters?subscription=s",
 			"jobs/{id}", "jobs/"+sent[0].ID, "results/{id}", "results/"+job.ID+"?topic=other&subscription=lookup"),
 		bodies: map[string]object{
 			"produce":            {"messages": []object{ready}},
@@ -136,6 +138,7 @@ func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 			"replaceNamed":       {"delay": 900},
 			"claim":              {},
 			"openJobQueue":       {},
+			"dryRunRedrive":      {"subscription": "s"},
 			"dryRunTopic":        {"purge": true},
 			"dryRunSubscription": {"purge": true},
 			"ack":                {"receipts": []string{claimed[0].Receipt}},
