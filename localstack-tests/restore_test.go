@@ -45,6 +45,7 @@ func TestRestoredStack(t *testing.T) {
 	p := w.releasedProgram(t, out)
 	d := w.deployRelease(t, p, stack, "rateLimit=500")
 	s := newResourceEditor(t, d)
+	s.runScheduled(t, "Compactor") // which claims the bucket, as it has on any stack that is five minutes old
 	d.topic(t, "orders", object{}, object{})
 	body := noise(50_000)
 	d.produce(t, "orders", object{"body": body})
