@@ -2529,6 +2529,7 @@ components:
         id: { $ref: "#/components/schemas/Id" }
         state: { type: string, enum: [open, sealed, deleting] }
         sns_topic: { type: boolean, description: The SNS API has created the topic. }
+        job_queue: { $ref: "#/components/schemas/JobQueuePart" }
         notices: { type: array, items: { $ref: "#/components/schemas/Notice" }, description: "About the attributes of the SNS topic, or of the SQS queue on this topic." }
         paused: { type: boolean, description: Delivery to all subscriptions is paused. }
         created_at: { $ref: "#/components/schemas/Time" }
@@ -3316,6 +3317,8 @@ components:
         oldest: { $ref: "#/components/schemas/PendingMessage" }
         last_claim_at: { $ref: "#/components/schemas/Time" }
         longest_in_flight: { $ref: "#/components/schemas/InFlightSeconds" }
+        finish_rate: { $ref: "#/components/schemas/FinishRate" }
+        time_left: { $ref: "#/components/schemas/TimeLeft" }
         consumers:
           type: array
           items: { $ref: "#/components/schemas/ConsumerStatus" }
@@ -3522,6 +3525,9 @@ components:
         delayed: { type: integer, format: int64, description: The skipped messages that are waiting for a retry. }
         remaining: { type: integer, format: int64, description: "Messages that the subscription would have afterwards, including those that it replays." }
         upper_bound: { type: boolean, description: Some messages were counted without being examined. }
+        deletes: { type: boolean, description: "The purge of an SQS queue would delete the messages from the topic, which exists only for the queue." }
+        topic_delayed: { type: integer, format: int64, description: The delayed messages that it would delete too. }
+        topic_delayed_more: { type: boolean, description: There are more of those than were counted. }
     RedriveEffect:
       type: object
       examples:
@@ -3647,6 +3653,7 @@ components:
       properties:
         id: { $ref: "#/components/schemas/MessageId" }
         delayed_id: { $ref: "#/components/schemas/DelayedId" }
+        sqs_message_id: { type: string, description: "The `MessageId` that SQS clients see. Set if the topic is an SQS queue and the request has `body_bytes`." }
         version: { type: string, description: "Identifies the state of a delayed message, for the `if_version` of an edit." }
         key: { $ref: "#/components/schemas/Key" }
         key_base64: { $ref: "#/components/schemas/KeyBase64" }
@@ -4079,7 +4086,7 @@ components:
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`, `result_topic_unusable`, `completion_topic_unusable`,
             `trigger_failing`, `jobs_timing_out`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
-            `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `job_interrupted`, `key_held` and `message_held`.
+            `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `job_interrupted`, `backfill_interrupted`, `key_held` and `message_held`.
             In the overview, the row of a topic can also have `group_behind`, `group_dropped`, `retention_kept` and `schedule_failing`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning, info], description: "`error` if messages are lost, or late until somebody acts; `warning` if they are dead-lettered, at risk, or late for now; `info` for an explanation that does no harm by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
@@ -4183,6 +4190,7 @@ components:
             - `canceling`, `canceled`: a cancelled backfill, before and after its end is announced.
             - `removing`: a removal was interrupted.
             - `subscription_deleted`: it is no longer known which jobs have finished.
+        paused: { type: boolean, description: The subscription or its topic is paused. }
         ended_at: { $ref: "#/components/schemas/Time" }
         round: { type: integer, format: int64, description: "The round that has ended. It is above 1 after a seek, and the totals then cover only that round." }
         jobs: { type: integer, format: int64 }
@@ -4193,7 +4201,64 @@ components:
         dead_lettered: { type: integer, format: int64 }
         cancelled: { type: integer, format: int64, description: Absent if there are none. }
         removed: { type: integer, format: int64, description: As in `Totals`. }
+        finish_rate: { $ref: "#/components/schemas/FinishRate" }
+        time_left: { $ref: "#/components/schemas/TimeLeft" }
+        retries:
+          type: array
+          description: The backfill that has retried the failures, the retry of that, and so on.
+          items: { $ref: "#/components/schemas/BackfillRetry" }
+        failures: { $ref: "#/components/schemas/JobFailures" }
         problems: { type: array, items: { $ref: "#/components/schemas/Problem" } }
+    BackfillRetry:
+      type: object
+      description: The fields are as in the `JobQueueStatus` of the retry.
+      required: [name, state, jobs, succeeded, dead_lettered]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        state: { type: string }
+        jobs: { type: integer, format: int64 }
+        succeeded: { type: integer, format: int64 }
+        dead_lettered: { type: integer, format: int64 }
+    JobFailures:
+      type: object
+      description: |
+        The jobs whose latest outcome is a failure are the dead letters in `topic` that come from `source_topic`. That is the queue itself,
+        or the last retry that has taken over all failures before it. Absent if the caller may not see `topic`.
+      required: [jobs, topic, source_topic]
+      properties:
+        jobs: { type: integer, format: int64 }
+        topic: { $ref: "#/components/schemas/Name" }
+        source_topic: { $ref: "#/components/schemas/Name" }
+    JobQueuePart:
+      type: object
+      description: The job queue to which a topic belongs.
+      required: [name, part]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        part: { type: string, x-extensible-enum: [jobs, results, dead, done], description: "One of `jobs`, `results`, `dead` and `done`." }
+        backfill: { type: boolean }
+    JobQueueSummary:
+      type: object
+      description: The fields are as in `JobQueueStatus`. Only a backfill has `jobs` and `not_sent`.
+      required: [state]
+      properties:
+        state: { type: string }
+        backfill: { type: boolean }
+        jobs: { type: integer, format: int64 }
+        not_sent: { type: integer, format: int64 }
+        retried: { type: boolean, description: Another backfill has taken over the failures. }
+    FinishRate:
+      type: number
+      format: double
+      description: >-
+        Messages finished per second. Present only if the subscription has a completion topic or its topic is sealed, while consumers
+        are working, and once they have finished a few messages since the first request for its status.
+    TimeLeft:
+      type: number
+      format: double
+      description: >-
+        Seconds that the unfinished messages take at the `finish_rate` of the subscription's status, and absent without that. It includes
+        the jobs that a backfill has yet to send, but no delayed messages.
     JobResult:
       type: object
       examples:
@@ -4280,7 +4345,7 @@ components:
       type: object
       description: |
         A message that a subscription has not finished. `claim_expires_at` is set while it is in flight. `next_attempt_at`
-        is when a waiting message can be claimed again. The key and the reason are absent for the `monitor` right.
+        is when a waiting message can be claimed again. The key, the reason and the progress are absent for the `monitor` right.
       required: [id, state, attempts]
       properties:
         id: { $ref: "#/components/schemas/MessageId" }
@@ -4294,6 +4359,7 @@ components:
         in_flight_for: { $ref: "#/components/schemas/InFlightSeconds" }
         next_attempt_at: { $ref: "#/components/schemas/Time" }
         consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
+        progress: { description: "The last JSON value that a job's handler has reported. Only a listing has it." }
     InFlightSeconds:
       type: number
       format: double
@@ -4408,6 +4474,7 @@ components:
       description: |
         A subscription, or a topic that has none. `checked_at` is when the row was read. If the last check failed, `error`
         is set, and the other fields are those of the check before it.
+        The row of a job queue also stands for its other topics, unless those have problems or subscriptions of their own.
       required: [topic, ready, in_flight, delayed, stored, topic_delayed, checked_at, age]
       properties:
         topic: { $ref: "#/components/schemas/Name" }
@@ -4415,6 +4482,8 @@ components:
         queue: { type: boolean, description: The subscription is the SQS queue with the topic's name. }
         sns: { $ref: "#/components/schemas/SnsSubscriber" }
         sns_topic: { type: boolean, description: The SNS API has created the topic. }
+        link: { type: boolean, description: "`topic` is a link that leads out of the prefixes of the caller's token." }
+        job_queue: { $ref: "#/components/schemas/JobQueueSummary" }
         paused: { type: boolean }
         problems: { type: array, items: { $ref: "#/components/schemas/Problem" }, description: "As in the subscription's status, but without `message` and `detail`." }
         notices: { type: array, items: { $ref: "#/components/schemas/Notice" }, description: Those of the topic. }
@@ -4426,9 +4495,11 @@ components:
         stored: { type: integer, format: int64, description: Messages that the topic keeps. }
         topic_delayed: { type: integer, format: int64, description: Messages of the topic that are not visible yet. }
         dead_letter_topic: { $ref: "#/components/schemas/Name" }
-        dead_letters: { type: integer, format: int64, description: "Unfinished messages in the dead-letter topic, from all of its sources. Absent if that topic has not been checked, or if the caller may not see it." }
+        dead_letters: { type: integer, format: int64, description: "The subscription's unfinished messages in the dead-letter topic. Absent if that topic has not been checked, or if the caller may not see it." }
+        dead_letters_is_upper_bound: { type: boolean, description: There were too many to check the source of each. }
         produce_rate: { type: number, format: double, description: Messages per second that entered the topic between checks about 10 seconds or more apart. }
         finish_rate: { type: number, format: double, description: Messages per second that left the subscription between checks about 10 seconds or more apart. }
+        time_left: { $ref: "#/components/schemas/TimeLeft" }
         checked_at: { $ref: "#/components/schemas/Time" }
         age: { type: number, format: double, description: Seconds since `checked_at`. }
         error: { $ref: "#/components/schemas/Error" }

@@ -48,9 +48,12 @@ SDK_REQUESTS = [name for name in SDK_SCHEMAS if name.endswith(("Config", "Patch"
 # Every other field of a request that has the type "number" is a duration.
 NOT_DURATIONS = {"backoff_jitter"}
 CONSOLE_SCHEMAS = [
+    "CancelResult",
     "DeadLetterReasons",
     "Event",
     "Identity",
+    "JobQueueStatus",
+    "JobResult",
     "MessageIn",
     "MessageList",
     "MessageStatus",
@@ -62,6 +65,7 @@ CONSOLE_SCHEMAS = [
     "Redrive",
     "RedriveEffect",
     "RedriveRequest",
+    "RetryResult",
     "Schedule",
     "Segment",
     "ServerList",

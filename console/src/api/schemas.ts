@@ -126,6 +126,7 @@ export type TopicStatus = {
     id: string;
     state: "open" | "sealed" | "deleting";
     sns_topic?: boolean;
+    job_queue?: JobQueuePart;
     notices?: Notice[];
     paused?: boolean;
     created_at: string;
@@ -431,6 +432,8 @@ export type SubscriptionCounts = {
     oldest?: PendingMessage;
     last_claim_at?: string;
     longest_in_flight?: number;
+    finish_rate?: number;
+    time_left?: number;
     consumers?: ConsumerStatus[];
     consumers_unavailable?: string;
     segments: SegmentCursor[];
@@ -538,6 +541,9 @@ export type SubscriptionEffect = {
     delayed: number;
     remaining: number;
     upper_bound?: boolean;
+    deletes?: boolean;
+    topic_delayed?: number;
+    topic_delayed_more?: boolean;
 };
 
 export type RedriveEffect = {
@@ -563,6 +569,7 @@ export type MessageList = {
 export type Message = {
     id?: string;
     delayed_id?: string;
+    sqs_message_id?: string;
     version?: string;
     key?: string;
     key_base64?: string;
@@ -678,6 +685,87 @@ export type ConsumerStatus = {
     silent?: boolean;
 };
 
+export type JobQueueStatus = {
+    name: string;
+    subscription: string;
+    result_topic?: string;
+    dead_letter_topic?: string;
+    completion_topic?: string;
+    backfill?: boolean;
+    retry_of?: string;
+    created_at: string;
+    state: "open" | "sending" | "running" | "finished" | "canceling" | "canceled" | "removing" | "subscription_deleted";
+    paused?: boolean;
+    ended_at?: string;
+    round?: number;
+    jobs: number;
+    not_sent: number;
+    waiting: number;
+    running: number;
+    succeeded: number;
+    dead_lettered: number;
+    cancelled?: number;
+    removed: number;
+    finish_rate?: number;
+    time_left?: number;
+    retries?: BackfillRetry[];
+    failures?: JobFailures;
+    problems?: Problem[];
+};
+
+export type BackfillRetry = {
+    name: string;
+    state: string;
+    jobs: number;
+    succeeded: number;
+    dead_lettered: number;
+};
+
+export type JobFailures = {
+    jobs: number;
+    topic: string;
+    source_topic: string;
+};
+
+export type JobQueuePart = {
+    name: string;
+    part: "jobs" | "results" | "dead" | "done";
+    backfill?: boolean;
+};
+
+export type JobQueueSummary = {
+    state: string;
+    backfill?: boolean;
+    jobs?: number;
+    not_sent?: number;
+    retried?: boolean;
+};
+
+export type JobResult = {
+    state: string;
+    phase?: string;
+    key?: string;
+    key_base64?: string;
+    attempts?: number;
+    reason?: string;
+    progress?: unknown;
+    due_at?: string;
+    job_id?: string;
+    result?: Message;
+    detail?: string;
+};
+
+export type CancelResult = {
+    cancelled: boolean;
+    running?: boolean;
+    state: string;
+};
+
+export type RetryResult = {
+    retried: boolean;
+    state: string;
+};
+
 export type MessageStatus = {
     id: string;
     state: "ready" | "in_flight" | "waiting" | "finished" | "filtered" | "not_stored";
@@ -710,6 +798,7 @@ export type PendingMessage = {
     in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
+    progress?: unknown;
 };
 
 export type PendingRequest = {
@@ -760,6 +849,8 @@ export type OverviewRow = {
     queue?: boolean;
     sns?: SnsSubscriber;
     sns_topic?: boolean;
+    link?: boolean;
+    job_queue?: JobQueueSummary;
     paused?: boolean;
     problems?: Problem[];
     notices?: Notice[];
@@ -772,8 +863,10 @@ export type OverviewRow = {
     topic_delayed: number;
     dead_letter_topic?: string;
     dead_letters?: number;
+    dead_letters_is_upper_bound?: boolean;
     produce_rate?: number;
     finish_rate?: number;
+    time_left?: number;
     checked_at: string;
     age: number;
     error?: Error;

@@ -57,6 +57,8 @@ type Message struct {
 	// ID is empty for a delayed message, which has a DelayedID.
 	ID        string `json:"id,omitempty"`
 	DelayedID string `json:"delayed_id,omitempty"`
+	// SQSMessageID is the MessageId that SQS clients see. It is set if the topic is an SQS queue and the request has body_bytes.
+	SQSMessageID string `json:"sqs_message_id,omitempty"`
 	// Version identifies the state of a delayed message, for DelayedPatch.IfVersion.
 	Version    string     `json:"version,omitempty"`
 	Key        string     `json:"key,omitempty"`

@@ -43,6 +43,11 @@ type SubscriptionEffect struct {
 	Remaining uint64 `json:"remaining"`
 	// UpperBound means that some messages were counted without being examined.
 	UpperBound bool `json:"upper_bound,omitempty"`
+	// Deletes means that the purge of an SQS queue would delete the messages from the topic, which exists only for the queue.
+	// TopicDelayed counts the delayed messages that it would delete too, and TopicDelayedMore is set if there are more.
+	Deletes          bool   `json:"deletes,omitempty"`
+	TopicDelayed     uint64 `json:"topic_delayed,omitempty"`
+	TopicDelayedMore bool   `json:"topic_delayed_more,omitempty"`
 }
 
 // RedriveEffect is what a redrive would do with one page of the dead letters. The counts of all pages add up.

@@ -47,6 +47,8 @@ type JobQueueStatus struct {
 	JobQueue
 	// State is one of the JobQueue constants.
 	State string `json:"state"`
+	// Paused is set if the subscription or its topic is paused.
+	Paused bool `json:"paused,omitempty"`
 	// EndedAt is when the end was announced.
 	EndedAt Time `json:"ended_at,omitzero"`
 	// Round is the round that has ended. It is above 1 after a seek, and the totals then cover only that round.
@@ -59,8 +61,51 @@ type JobQueueStatus struct {
 	Waiting uint64 `json:"waiting"`
 	Running uint64 `json:"running"`
 	Totals
+	Pace
+
+	// Retries has the backfill that has retried the failures, the retry of that, and so on.
+	Retries []BackfillRetry `json:"retries,omitempty"`
+	// Failures is absent if the caller may not see the dead-letter topic.
+	Failures *JobFailures `json:"failures,omitempty"`
 
 	Problems []Problem `json:"problems,omitempty"`
+}
+
+// BackfillRetry summarizes the JobQueueStatus of a backfill that retries the failures of another.
+type BackfillRetry struct {
+	Name         string `json:"name"`
+	State        string `json:"state"`
+	Jobs         uint64 `json:"jobs"`
+	Succeeded    uint64 `json:"succeeded"`
+	DeadLettered uint64 `json:"dead_lettered"`
+}
+
+// JobFailures locates the jobs whose latest outcome is a failure: the dead letters in Topic that come from SourceTopic. That is the
+// queue itself, or the last retry that has taken over all failures before it.
+type JobFailures struct {
+	Jobs        uint64 `json:"jobs"`
+	Topic       string `json:"topic"`
+	SourceTopic string `json:"source_topic"`
+}
+
+// JobQueuePart says to which job queue a topic belongs.
+type JobQueuePart struct {
+	// Name is that of the queue.
+	Name string `json:"name"`
+	// Part is "jobs", "results", "dead" or "done".
+	Part     string `json:"part"`
+	Backfill bool   `json:"backfill,omitempty"`
+}
+
+// JobQueueSummary is what an overview has of a JobQueueStatus.
+type JobQueueSummary struct {
+	State    string `json:"state"`
+	Backfill bool   `json:"backfill,omitempty"`
+	// Jobs and NotSent are set only for a backfill.
+	Jobs    uint64 `json:"jobs,omitempty"`
+	NotSent uint64 `json:"not_sent,omitempty"`
+	// Retried is set if another backfill has taken over the failures.
+	Retried bool `json:"retried,omitempty"`
 }
 
 // The values of JobQueueStatus.State.

@@ -32,13 +32,17 @@ type OverviewTotals struct {
 	Age float64 `json:"age"`
 }
 
-// OverviewRow is a subscription, or a topic that has none.
+// OverviewRow is a subscription, or a topic that has none. A job queue's row also stands for its other topics.
 type OverviewRow struct {
 	Topic        string `json:"topic"`
 	Subscription string `json:"subscription,omitempty"`
 	// Queue is set if the subscription is the SQS queue with the topic's name.
 	Queue  bool `json:"queue,omitempty"`
 	Paused bool `json:"paused,omitempty"`
+	// Link is set if Topic is a link that leads out of the prefixes of the caller's token.
+	Link bool `json:"link,omitempty"`
+	// JobQueue is set if the subscription has the workers of a job queue.
+	JobQueue *JobQueueSummary `json:"job_queue,omitempty"`
 	// Problems are those of the subscription's status, without their Message and Detail. A row without a subscription
 	// has those of the topic, its reader groups and its schedules. A topic with subscriptions has that row only while there are any.
 	Problems []Problem `json:"problems,omitempty"`
@@ -52,14 +56,17 @@ type OverviewRow struct {
 	// Stored counts the messages that the topic keeps, and TopicDelayed those that are not visible yet.
 	Stored       uint64 `json:"stored"`
 	TopicDelayed uint64 `json:"topic_delayed"`
-	// DeadLetters counts the unfinished messages in DeadLetterTopic, from all of its sources. It is absent if that topic
-	// has not been checked, or if the caller may not see it.
-	DeadLetterTopic string  `json:"dead_letter_topic,omitempty"`
-	DeadLetters     *uint64 `json:"dead_letters,omitempty"`
+	// DeadLetters counts the subscription's unfinished messages in DeadLetterTopic. It is absent if that topic has not been
+	// checked, or if the caller may not see it. DeadLettersIsUpperBound is set if they were too many to check the source of each.
+	DeadLetterTopic         string  `json:"dead_letter_topic,omitempty"`
+	DeadLetters             *uint64 `json:"dead_letters,omitempty"`
+	DeadLettersIsUpperBound bool    `json:"dead_letters_is_upper_bound,omitempty"`
 	// ProduceRate and FinishRate are the messages a second that entered the topic and left the subscription in the
 	// last 10 seconds, or between the last two checks if that is longer. They are absent after the first check.
 	ProduceRate *float64 `json:"produce_rate,omitempty"`
 	FinishRate  *float64 `json:"finish_rate,omitempty"`
+	// TimeLeft is as in Pace.
+	TimeLeft float64 `json:"time_left,omitempty"`
 
 	// CheckedAt is when the row was read, and Age how many seconds ago that was.
 	CheckedAt Time    `json:"checked_at"`

@@ -1,7 +1,9 @@
 package wire
 
-// PendingMessage is a message that a subscription has not finished, without its body. The key and the reason are absent
-// unless the caller may read messages.
+import "encoding/json"
+
+// PendingMessage is a message that a subscription has not finished, without its body. The key, the reason and the
+// progress are absent unless the caller may read messages.
 type PendingMessage struct {
 	ID        string `json:"id"`
 	Key       string `json:"key,omitempty"`
@@ -22,6 +24,8 @@ type PendingMessage struct {
 	NextAttemptAt Time `json:"next_attempt_at,omitzero"`
 	// Consumer names the consumer that holds the message or let its claim expire, if that is known.
 	Consumer string `json:"consumer,omitempty"`
+	// Progress is the last value that a job's handler has reported. Only a listing has it.
+	Progress json.RawMessage `json:"progress,omitempty"`
 }
 
 // The values of PendingMessage.State.

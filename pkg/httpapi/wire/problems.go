@@ -65,6 +65,8 @@ const (
 	ProblemJobsTimingOut = "jobs_timing_out"
 	// ProblemJobInterrupted means that stops keep interrupting a message's handler. Such deliveries do not count, so it may never end.
 	ProblemJobInterrupted = "job_interrupted"
+	// ProblemBackfillInterrupted means that a backfill cannot end, because the command that sends, cancels or removes it has stopped.
+	ProblemBackfillInterrupted = "backfill_interrupted"
 	// ProblemUnreadable means that the stored data of messages, or of the subscription, is missing or damaged.
 	ProblemUnreadable = "unreadable"
 	// ProblemRetention means that retention is about to drop messages that the subscription has not finished.

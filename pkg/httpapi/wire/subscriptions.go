@@ -219,6 +219,7 @@ type SubscriptionStatus struct {
 	// Totals is set if the subscription has a completion topic, and Completion once the current round's end was announced.
 	Totals     *Totals     `json:"totals,omitempty"`
 	Completion *Completion `json:"completion,omitempty"`
+	Pace
 	// Trigger is the health of the subscription's trigger, if it has one.
 	Trigger *TriggerHealth `json:"trigger,omitempty"`
 	// Problems lists what keeps the subscription from delivering messages, worst first.
@@ -233,6 +234,16 @@ type SubscriptionStatus struct {
 	// ConsumersUnavailable is a sentence that says why they are unknown. Only the response to a GET has either.
 	Consumers            []ConsumerStatus `json:"consumers,omitempty"`
 	ConsumersUnavailable string           `json:"consumers_unavailable,omitempty"`
+}
+
+// Pace says how fast a subscription finishes its backlog. It is known only for one that has a completion topic or whose topic is
+// sealed, while consumers are working, and once they have finished a few messages since the first request for its status.
+type Pace struct {
+	// FinishRate is in messages a second.
+	FinishRate float64 `json:"finish_rate,omitempty"`
+	// TimeLeft is how many seconds the unfinished messages take at that rate. It includes the jobs that a backfill has yet to send,
+	// but no delayed messages.
+	TimeLeft float64 `json:"time_left,omitempty"`
 }
 
 // SegmentCursor is a subscription's state in one segment.

@@ -165,6 +165,8 @@ type Topic struct {
 	Paused bool `json:"paused,omitempty"`
 	// SNSTopic is set if the SNS API has created the topic.
 	SNSTopic bool `json:"sns_topic,omitempty"`
+	// JobQueue is set if the topic belongs to a job queue.
+	JobQueue *JobQueuePart `json:"job_queue,omitempty"`
 	// Notices are about the attributes of the SNS topic, or of the SQS queue on this topic.
 	Notices []Notice `json:"notices,omitempty"`
 }

@@ -119,6 +119,7 @@ export type TopicStatus = {
     id: string;
     state: "open" | "sealed" | "deleting";
     sns_topic?: boolean;
+    job_queue?: JobQueuePart;
     notices?: Notice[];
     paused?: boolean;
     created_at: string;
@@ -386,6 +387,8 @@ export type SubscriptionCounts = {
     oldest?: PendingMessage;
     last_claim_at?: string;
     longest_in_flight?: number;
+    finish_rate?: number;
+    time_left?: number;
     consumers?: ConsumerStatus[];
     consumers_unavailable?: string;
     segments: SegmentCursor[];
@@ -498,6 +501,7 @@ export type TriggerJobs = {
 export type Message = {
     id?: string;
     delayed_id?: string;
+    sqs_message_id?: string;
     version?: string;
     key?: string;
     key_base64?: string;
@@ -624,6 +628,7 @@ export type JobQueueStatus = {
     retry_of?: string;
     created_at: string;
     state: string;
+    paused?: boolean;
     ended_at?: string;
     round?: number;
     jobs: number;
@@ -634,7 +639,39 @@ export type JobQueueStatus = {
     dead_lettered: number;
     cancelled?: number;
     removed: number;
+    finish_rate?: number;
+    time_left?: number;
+    retries?: BackfillRetry[];
+    failures?: JobFailures;
     problems?: Problem[];
+};
+
+export type BackfillRetry = {
+    name: string;
+    state: string;
+    jobs: number;
+    succeeded: number;
+    dead_lettered: number;
+};
+
+export type JobFailures = {
+    jobs: number;
+    topic: string;
+    source_topic: string;
+};
+
+export type JobQueuePart = {
+    name: string;
+    part: string;
+    backfill?: boolean;
+};
+
+export type JobQueueSummary = {
+    state: string;
+    backfill?: boolean;
+    jobs?: number;
+    not_sent?: number;
+    retried?: boolean;
 };
 
 export type JobResult = {
@@ -694,6 +731,7 @@ export type PendingMessage = {
     in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
+    progress?: unknown;
 };
 
 export type OverviewRow = {
@@ -702,6 +740,8 @@ export type OverviewRow = {
     queue?: boolean;
     sns?: SnsSubscriber;
     sns_topic?: boolean;
+    link?: boolean;
+    job_queue?: JobQueueSummary;
     paused?: boolean;
     problems?: Problem[];
     notices?: Notice[];
@@ -714,8 +754,10 @@ export type OverviewRow = {
     topic_delayed: number;
     dead_letter_topic?: string;
     dead_letters?: number;
+    dead_letters_is_upper_bound?: boolean;
     produce_rate?: number;
     finish_rate?: number;
+    time_left?: number;
     checked_at: string;
     age: number;
     error?: {

@@ -375,6 +375,34 @@ class BackfillConfig(TypedDict):
     retry_of: NotRequired[str]
 
 
+class BackfillRetry(TypedDict):
+    name: str
+    state: str
+    jobs: int
+    succeeded: int
+    dead_lettered: int
+
+
+class JobFailures(TypedDict):
+    jobs: int
+    topic: str
+    source_topic: str
+
+
+class JobQueuePart(TypedDict):
+    name: str
+    part: str
+    backfill: NotRequired[bool]
+
+
+class JobQueueSummary(TypedDict):
+    state: str
+    backfill: NotRequired[bool]
+    jobs: NotRequired[int]
+    not_sent: NotRequired[int]
+    retried: NotRequired[bool]
+
+
 class CancelResult(TypedDict):
     cancelled: bool
     running: NotRequired[bool]
@@ -404,6 +432,7 @@ class PendingMessage(TypedDict):
     in_flight_for: NotRequired[float]
     next_attempt_at: NotRequired[str]
     consumer: NotRequired[str]
+    progress: NotRequired[Any]
 
 
 class OverviewTotals(TypedDict):
@@ -536,6 +565,7 @@ class TriggerHealth(TypedDict):
 class Message(TypedDict):
     id: NotRequired[str]
     delayed_id: NotRequired[str]
+    sqs_message_id: NotRequired[str]
     version: NotRequired[str]
     key: NotRequired[str]
     key_base64: NotRequired[str]
@@ -595,6 +625,7 @@ class JobQueueStatus(TypedDict):
     retry_of: NotRequired[str]
     created_at: str
     state: str
+    paused: NotRequired[bool]
     ended_at: NotRequired[str]
     round: NotRequired[int]
     jobs: int
@@ -605,6 +636,10 @@ class JobQueueStatus(TypedDict):
     dead_lettered: int
     cancelled: NotRequired[int]
     removed: int
+    finish_rate: NotRequired[float]
+    time_left: NotRequired[float]
+    retries: NotRequired[list[BackfillRetry]]
+    failures: NotRequired[JobFailures]
     problems: NotRequired[list[Problem]]
 
 
@@ -642,6 +677,8 @@ class OverviewRow(TypedDict):
     queue: NotRequired[bool]
     sns: NotRequired[SnsSubscriber]
     sns_topic: NotRequired[bool]
+    link: NotRequired[bool]
+    job_queue: NotRequired[JobQueueSummary]
     paused: NotRequired[bool]
     problems: NotRequired[list[Problem]]
     notices: NotRequired[list[Notice]]
@@ -654,8 +691,10 @@ class OverviewRow(TypedDict):
     topic_delayed: int
     dead_letter_topic: NotRequired[str]
     dead_letters: NotRequired[int]
+    dead_letters_is_upper_bound: NotRequired[bool]
     produce_rate: NotRequired[float]
     finish_rate: NotRequired[float]
+    time_left: NotRequired[float]
     checked_at: str
     age: float
     error: NotRequired[Error]
@@ -666,6 +705,7 @@ class TopicStatus(TypedDict):
     id: str
     state: Literal["open", "sealed", "deleting"]
     sns_topic: NotRequired[bool]
+    job_queue: NotRequired[JobQueuePart]
     notices: NotRequired[list[Notice]]
     paused: NotRequired[bool]
     created_at: str
@@ -711,6 +751,8 @@ class SubscriptionCounts(TypedDict):
     oldest: NotRequired[PendingMessage]
     last_claim_at: NotRequired[str]
     longest_in_flight: NotRequired[float]
+    finish_rate: NotRequired[float]
+    time_left: NotRequired[float]
     consumers: NotRequired[list[ConsumerStatus]]
     consumers_unavailable: NotRequired[str]
     segments: list[SegmentCursor]
