@@ -118,7 +118,7 @@ func addStack(app awscdk.App) (awscdk.Stack, error) {
 		return nil, err
 	}
 	stack := awscdk.NewStack(app, jsii.String(cfg.stack), &awscdk.StackProps{
-		Description: jsii.String("Spillway: a message queue and log with no brokers"),
+		Description: jsii.String(deployed.Description),
 	})
 	if cfg.alarmTopic != "" {
 		cfg.props.AlarmTopic = awssns.Topic_FromTopicArn(stack, jsii.String("AlarmTopic"), jsii.String(cfg.alarmTopic))

@@ -56,7 +56,8 @@ func In(cfg aws.Config) *Account {
 	})}
 }
 
-// Read describes the named stack. A stack that does not exist, or whose creation failed, has no store.
+// Read describes the named stack. A stack that does not exist, or whose creation failed, has no store. It fails for a stack that
+// has more than a deployment, or that is nested, because a deployment would replace the user's own resources or be undone.
 func (a *Account) Read(ctx context.Context, name string) (*Stack, error) {
 	s := &Stack{Name: name, Settings: map[string]string{}}
 	out, err := a.stacks.DescribeStacks(ctx, &cloudformation.DescribeStacksInput{StackName: &name})
@@ -75,9 +76,8 @@ func (a *Account) Read(ctx context.Context, name string) (*Stack, error) {
 	}
 	outputs := OutputsOf(&out.Stacks[0])
 	s.Outputs, s.Bucket, s.Table = outputs, outputs["BucketName"], outputs["TableName"]
-	if s.Bucket == "" || s.Table == "" {
-		return nil, fmt.Errorf("the stack %s has no outputs BucketName and TableName: it is not a Spillway deployment, or it is incomplete. "+
-			"If Spillway is part of your own CDK app, deploy and remove it with that app", name)
+	if stack := &out.Stacks[0]; s.Bucket == "" || s.Table == "" || !isStandalone(stack) || stack.ParentId != nil {
+		return nil, a.foreignStackError(ctx, stack)
 	}
 	if text, ok := outputs[Output]; ok {
 		if err := json.Unmarshal([]byte(text), &s.Settings); err != nil {
@@ -101,9 +101,33 @@ func (a *Account) Read(ctx context.Context, name string) (*Stack, error) {
 	return s, nil
 }
 
+// foreignStackError says why a stack is not one that Spillway's own commands may update or remove.
+func (a *Account) foreignStackError(ctx context.Context, stack *types.Stack) error {
+	name := aws.ToString(stack.StackName)
+	d, err := a.Find(ctx, stack, "")
+	if several, ok := errors.AsType[*MatchError](err); ok && len(several.Candidates) > 0 {
+		d = several.Candidates[0]
+	}
+	if d == nil || !d.Manager.IsApp() && d.Manager.Tool != NestedTemplate {
+		return fmt.Errorf("nothing was changed, because the stack %s is not a Spillway deployment, or is incomplete. "+
+			"If Spillway is part of your own CDK app, deploy and remove it with that app", name)
+	}
+	return fmt.Errorf("nothing was changed, because Spillway is only a part of the stack %s: to change or remove it, %s", d.Manager.Stack, d.Manager.Redeploy())
+}
+
 // FromRelease reports whether a stack was deployed from a release, rather than by the CDK.
 func FromRelease(s *types.Stack) bool {
-	return slices.ContainsFunc(s.Parameters, func(p types.Parameter) bool { return aws.ToString(p.ParameterKey) == CodeBucketParameter })
+	_, ok := parameterOf(s, CodeBucketParameter)
+	return ok
+}
+
+func parameterOf(s *types.Stack, key string) (value string, ok bool) {
+	for _, p := range s.Parameters {
+		if aws.ToString(p.ParameterKey) == key {
+			return aws.ToString(p.ParameterValue), true
+		}
+	}
+	return "", false
 }
 
 // OutputsOf returns a stack's outputs by key. A nil stack has none.

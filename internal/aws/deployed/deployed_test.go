@@ -46,7 +46,7 @@ func (c *cloud) account(t *testing.T) *deployed.Account {
 	server := httptest.NewServer(c)
 	t.Cleanup(server.Close)
 	return deployed.In(aws.Config{
-		Region: "eu-west-1", BaseEndpoint: &server.URL, Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
+		RetryMaxAttempts: 1, Region: "eu-west-1", BaseEndpoint: &server.URL, Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
 	})
 }
 
@@ -54,6 +54,7 @@ func (c *cloud) account(t *testing.T) *deployed.Account {
 func stack(status string, outputs map[string]string) string {
 	var b bytes.Buffer
 	b.WriteString(`<DescribeStacksResponse><DescribeStacksResult><Stacks><member><StackName>S</StackName>` +
+		`<Description>` + deployed.Description + `</Description>` +
 		`<StackId>arn:aws-cn:cloudformation:r:1:stack/S/1</StackId><StackStatus>` + status + `</StackStatus><Outputs>`)
 	for key, value := range outputs {
 		b.WriteString("<member><OutputKey>" + key + "</OutputKey><OutputValue>")
@@ -84,15 +85,16 @@ func TestRead(t *testing.T) {
 		"no restore window": {
 			response: stack("UPDATE_COMPLETE", names("Settings", `{"recoveryDays":"0"}`, deployed.RestoreOutput, "off")), want: "recoveryDays=0",
 		},
-		"a removed setting":  {response: stack("UPDATE_COMPLETE", names("Settings", `{"strictAccount":"true","auth":"jwt"}`)), want: "auth=jwt"},
-		"0 meant 35 days":    {response: stack("UPDATE_COMPLETE", names("Settings", `{"recoveryDays":"0"}`))},
-		"no stack":           {response: `400|<ErrorResponse><Error><Code>ValidationError</Code><Message>Stack with id S does not exist</Message></Error></ErrorResponse>`, absent: true},
-		"creation failed":    {response: stack("ROLLBACK_COMPLETE", nil), absent: true},
-		"not allowed":        {response: `400|<ErrorResponse><Error><Code>AccessDenied</Code><Message>no</Message></Error></ErrorResponse>`, fails: "AccessDenied"},
-		"of another program": {response: stack("CREATE_COMPLETE", map[string]string{"Url": "x"}), fails: "not a Spillway deployment"},
-		"broken settings":    {response: stack("CREATE_COMPLETE", names("Settings", "{")), fails: "output Settings"},
-		"earlier, defaults":  {response: stack("CREATE_COMPLETE", names()), template: "defaults.json"},
-		"earlier, adopted":   {response: stack("CREATE_COMPLETE", names()), template: "adopted.json", want: "bucket=old-bucket table=old-table"},
+		"a removed setting":        {response: stack("UPDATE_COMPLETE", names("Settings", `{"strictAccount":"true","auth":"jwt"}`)), want: "auth=jwt"},
+		"0 meant 35 days":          {response: stack("UPDATE_COMPLETE", names("Settings", `{"recoveryDays":"0"}`))},
+		"no stack":                 {response: `400|<ErrorResponse><Error><Code>ValidationError</Code><Message>Stack with id S does not exist</Message></Error></ErrorResponse>`, absent: true},
+		"creation failed":          {response: stack("ROLLBACK_COMPLETE", nil), absent: true},
+		"not allowed":              {response: `400|<ErrorResponse><Error><Code>AccessDenied</Code><Message>no</Message></Error></ErrorResponse>`, fails: "AccessDenied"},
+		"of another program":       {response: stack("CREATE_COMPLETE", map[string]string{"Url": "x"}), fails: "not a Spillway deployment"},
+		"an app with such outputs": {response: strings.Replace(stack("CREATE_COMPLETE", names()), deployed.Description, "", 1), fails: "not a Spillway deployment"},
+		"broken settings":          {response: stack("CREATE_COMPLETE", names("Settings", "{")), fails: "output Settings"},
+		"earlier, defaults":        {response: stack("CREATE_COMPLETE", names()), template: "defaults.json"},
+		"earlier, adopted":         {response: stack("CREATE_COMPLETE", names()), template: "adopted.json", want: "bucket=old-bucket table=old-table"},
 		"earlier, all changed": {
 			response: stack("CREATE_COMPLETE", names()), template: "changed.json",
 			want: "alarmTopic=arn:aws:sns:us-east-1:000000000000:ops arch=amd64 auth=jwt burstLimit=6 compact=age=1m compactorConcurrency=2 " +

@@ -11,9 +11,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
 )
 
-// IsLogGroup reports whether a resource of a stack is one of Spillway's log groups, and not one of another program.
-func IsLogGroup(resourceType, logicalID string) bool {
-	return resourceType == "AWS::Logs::LogGroup" && strings.HasPrefix(logicalID, "Spillway")
+// isLogGroup reports whether a resource of a stack is one of Spillway's log groups, and not one of another program.
+func isLogGroup(resourceType, logicalID string) bool {
+	return resourceType == LogGroupType && strings.HasPrefix(logicalID, standaloneID)
 }
 
 // RetainedLogGroups returns the sorted names of the log groups that CloudFormation has kept when an update or the deletion
@@ -28,7 +28,7 @@ func (a *Account) RetainedLogGroups(ctx context.Context, stackID string) (names 
 		for i := range page.StackEvents {
 			e := &page.StackEvents[i]
 			name := aws.ToString(e.PhysicalResourceId)
-			if e.ResourceStatus == types.ResourceStatusDeleteSkipped && name != "" && IsLogGroup(aws.ToString(e.ResourceType), aws.ToString(e.LogicalResourceId)) {
+			if e.ResourceStatus == types.ResourceStatusDeleteSkipped && name != "" && isLogGroup(aws.ToString(e.ResourceType), aws.ToString(e.LogicalResourceId)) {
 				names = append(names, name)
 			}
 		}

@@ -104,7 +104,7 @@ func (r Request) Validate() error {
 			jsonFormat().roleHelp, terraformFormat().roleHelp, cloudFormationFormat().roleHelp)
 	case f.role != nil && !f.role.MatchString(r.Role):
 		return fmt.Errorf("--role: must be %s", f.roleHelp)
-	case !regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]*$`).MatchString(r.Stack):
+	case r.Format != JSON && !regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]*$`).MatchString(r.Stack):
 		return fmt.Errorf("--stack: %q is not the name of a stack", r.Stack)
 	}
 	return nil

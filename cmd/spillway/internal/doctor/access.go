@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
-// fixRedeploy is the fix for most drift from the deployed configuration.
-const fixRedeploy = "deploy again: make deploy, or spillway deploy with a release"
+// fixRedeploy returns the fix for most drift from the deployed configuration.
+func fixRedeploy(f *Facts) string { return "deploy again: " + f.Stack.Value.Manager.Redeploy() }
 
 func checkCaller(f *Facts) []Finding {
 	c := check{"caller", ""}
@@ -51,14 +53,18 @@ func checkClock(f *Facts) []Finding {
 func checkStack(f *Facts) []Finding {
 	s := f.Stack.Value
 	c := check{"stack", s.Name}
-	if t := f.Stack.Failure; t != nil {
-		return []Finding{c.unchecked(t, "cloudformation:DescribeStacks", "specify its name with --stack and its region with --region, or deploy one: make deploy")}
+	if t := f.Stack.Failure; t != nil && s.Unmatched == nil {
+		return []Finding{c.unchecked(t, "cloudformation:DescribeStacks and ListStackResources",
+			"specify its name with --stack and its region with --region, or deploy one: make deploy")}
 	}
+	name, _ := deployed.SplitAddress(s.Name)
 	switch {
 	case strings.HasSuffix(s.Status, "_IN_PROGRESS"):
 		return []Finding{c.bad(Warn, "wait until it has finished, then run this again", "is being updated: %s", s.Status)}
 	case strings.HasSuffix(s.Status, "FAILED") || strings.Contains(s.Status, "ROLLBACK"):
-		return []Finding{c.bad(Fail, "see its events: aws cloudformation describe-stack-events --stack-name "+s.Name, "its last update failed: %s", s.Status)}
+		return []Finding{c.bad(Fail, "see its events: aws cloudformation describe-stack-events --stack-name "+name, "its last update failed: %s", s.Status)}
+	case s.Unmatched != nil:
+		return []Finding{c.bad(Fail, s.Unmatched.Fix, "%s", s.Unmatched.Problem)}
 	}
 	if s.OtherEndpoint {
 		return []Finding{c.bad(Warn, "name the endpoint's stack with --stack; to have it found, allow yourself cloudformation:ListStacks",
@@ -110,18 +116,20 @@ const fixVersion = "deploy this program's version, or use the program of the dep
 func checkVersion(f *Facts) []Finding {
 	out := []Finding{sameDocument(f)}
 	c := check{"version", ""}
-	deployed := f.Stack.Value.Version
+	version := f.Stack.Value.Version
 	switch {
 	case f.Stack.Failure != nil && f.Stack.Failure.Kind == Absent:
 		return append(out, c.bad(Unknown, "see stack", "not checked"))
 	case f.Stack.Failure != nil:
 		return append(out, c.unchecked(f.Stack.Failure, "cloudformation:DescribeStacks", ""))
-	case deployed == "" || deployed == "devel" || f.Program == "devel":
-		return append(out, c.bad(Unknown, "build both from a git commit", "deployed version %q, this program %q", deployed, f.Program))
-	case SameVersion(deployed, f.Program):
-		return append(out, c.ok("deployed version %s, the same as this program", deployed))
+	case f.Stack.Value.Manager.Tool == deployed.GoConstruct:
+		return out // it publishes no version, so api.document is all that can be compared
+	case version == "" || version == "devel" || f.Program == "devel":
+		return append(out, c.bad(Unknown, "build both from a git commit", "deployed version %q, this program %q", version, f.Program))
+	case SameVersion(version, f.Program):
+		return append(out, c.ok("deployed version %s, the same as this program", version))
 	}
-	return append(out, c.bad(Warn, fixVersion, "deployed version %s, this program %s", deployed, f.Program))
+	return append(out, c.bad(Warn, fixVersion, "deployed version %s, this program %s", version, f.Program))
 }
 
 func sameDocument(f *Facts) Finding {
@@ -136,14 +144,14 @@ func sameDocument(f *Facts) Finding {
 // shortCommit is the minimum length of the commit hash that git describe prints.
 const shortCommit = 7
 
-// SameVersion reports whether two versions identify the same source: they are equal, or deployed is git describe output
+// SameVersion reports whether two versions identify the same source: they are equal, or stack is git describe output
 // for the commit in program's Go pseudo-version.
-func SameVersion(deployed, program string) bool {
-	if deployed == program {
+func SameVersion(stack, program string) bool {
+	if stack == program {
 		return true
 	}
-	commit := strings.TrimSuffix(deployed, "-dirty")
-	dirty := commit != deployed
+	commit := strings.TrimSuffix(stack, "-dirty")
+	dirty := commit != stack
 	pseudo, changed := strings.CutSuffix(program, "+dirty")
 	if dirty || changed {
 		return false // uncommitted changes cannot be compared

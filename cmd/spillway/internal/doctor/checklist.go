@@ -37,9 +37,10 @@ func serverAdvice() advice {
 }
 
 func checkStackChecklist(f *Facts) []Finding {
+	manager := f.Stack.Value.Manager
 	a := advice{
 		denied:    "allow yourself " + f.API.permission() + ": GET /v1/servers",
-		retention: "deploy with the setting defaultRetention=7d", backlogLimit: "deploy with the setting defaultMaxBacklogBytes=10GB",
+		retention: manager.Change("defaultRetention", "7d"), backlogLimit: manager.Change("defaultMaxBacklogBytes", "10GB"),
 	}
 	return append(a.checkDefaults("", f.API.Setup), a.checkTopics(f.API.Topics)...)
 }

@@ -14,7 +14,7 @@ func checkBucketEncryption(f *Facts) Finding {
 		return c.unchecked(t, "s3:GetEncryptionConfiguration", "")
 	}
 	if f.Encryption.Value == "" {
-		return c.bad(Warn, fixRedeploy, "encryption is not configured")
+		return c.bad(Warn, fixRedeploy(f), "encryption is not configured")
 	}
 	return checkKey(f, c, f.BucketKey, f.Encryption.Value)
 }
@@ -27,11 +27,11 @@ func checkKey(f *Facts, c check, key, fallback string) Finding {
 	case !stack.HasSettings, key == "" && stack.Key == "", stack.Key != "" && deployed.HasKey([]string{stack.Key}, key):
 		return c.ok("%s", encryption)
 	case key != "" && !deployed.HasKey(stack.Keys, key):
-		return c.bad(Warn, "deploy with the key's ARN in the setting kmsKey or previousKmsKeys, which lets the functions use it",
+		return c.bad(Warn, "deploy with the key's ARN in "+stack.Manager.Setting(deployed.KeySetting)+" or previousKmsKeys, which lets the functions use it",
 			"encrypted with the KMS key %s, which the stack's settings do not name", key)
-	case stack.Key == "" && stack.ReusesStore:
+	case stack.Key == "" && !stack.CreatedStore:
 		return c.ok("%s", encryption)
-	case stack.ReusesStore:
+	case !stack.CreatedStore:
 		return c.bad(Warn, "change its encryption yourself, because the stack does not modify a reused table or bucket",
 			"encrypted with %s, not with the stack's kmsKey", encryption)
 	}

@@ -14,7 +14,8 @@ const keyPrefix = "arn:aws:kms:eu-west-1:111122223333:key/"
 func encrypted(key string) *doctor.Facts {
 	f := healthy()
 	stack := &f.Stack.Value
-	stack.HasSettings, stack.Key, stack.Keys = true, keyPrefix+"new", []string{keyPrefix + "new", keyPrefix + "old"}
+	stack.HasSettings, stack.CreatedStore = true, true
+	stack.Key, stack.Keys = keyPrefix+"new", []string{keyPrefix + "new", keyPrefix + "old"}
 	f.Table.Value.KMSKey, f.BucketKey = key, key
 	return f
 }
@@ -31,8 +32,8 @@ func TestKeysOfStoresAreComparedWithSettings(t *testing.T) {
 		"an unknown key":    {key: keyPrefix + "other", fix: "previousKmsKeys"},
 		"a previous key":    {key: keyPrefix + "old", fix: "drift"},
 		"no key":            {fix: "drift"},
-		"a reused store":    {keyPrefix + "old", func(s *doctor.Stack) { s.ReusesStore = true }, "yourself"},
-		"no key for logs":   {keyPrefix + "old", func(s *doctor.Stack) { s.ReusesStore, s.Key = true, "" }, ""},
+		"a reused store":    {keyPrefix + "old", func(s *doctor.Stack) { s.CreatedStore = false }, "yourself"},
+		"no key for logs":   {keyPrefix + "old", func(s *doctor.Stack) { s.CreatedStore, s.Key = false, "" }, ""},
 		"in a user's stack": {keyPrefix + "other", func(s *doctor.Stack) { s.HasSettings = false }, ""},
 	} {
 		f, found := encrypted(c.key), 0

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/restorewindow"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -147,6 +148,7 @@ type Caller struct{ Account, ARN string }
 
 // Stack is the CloudFormation stack.
 type Stack struct {
+	// Name is the value of --stack that selects the deployment.
 	Name, Status string
 	// Version is the stack's Version output.
 	Version string
@@ -155,15 +157,17 @@ type Stack struct {
 	// NeedsRestore and NeedsOnDemand report that the stack's settings ask for a restore window and for on-demand capacity.
 	// Both are false for a stack that does not publish its settings, such as one that embeds the construct.
 	NeedsRestore, NeedsOnDemand bool
-	// FromRelease reports that the stack has the template of a release, and not one that the CDK has synthesized for it.
-	FromRelease bool
+	// Manager is what deploys the stack.
+	Manager deployed.Manager
+	// Unmatched is set, together with the fact's Failure, if the stack exists, but has not exactly one deployment that matches.
+	Unmatched *deployed.MatchError
 	// HasSettings reports that the stack publishes its settings. Only then are Key, its current KMS key, and Keys, which
 	// includes the previous ones, known.
 	HasSettings bool
 	Key         string
 	Keys        []string
-	// ReusesStore reports that the stack has not created its table and bucket, and so does not set their encryption.
-	ReusesStore bool
+	// CreatedStore reports that the stack has created its table and bucket. Otherwise it does not change their settings.
+	CreatedStore bool
 	// EssentialAlarms reports that the stack has only the three essential alarms.
 	EssentialAlarms bool
 	// OtherEndpoint reports that the given endpoint is an AWS address which is not among the stack's URLs.

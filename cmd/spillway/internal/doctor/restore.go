@@ -23,7 +23,7 @@ func restoreIsOff(f *Facts) bool {
 func checkRecovery(f *Facts) Finding {
 	c, period := check{"table.recovery", f.TableName}, f.RecoveryDays
 	if restoreIsOff(f) {
-		return c.ok("there is no restore window: data deleted by mistake cannot be recovered; the setting recoveryDays adds one")
+		return c.ok("there is no restore window: data deleted by mistake cannot be recovered; %s adds one", f.Stack.Value.Manager.Setting("recoveryDays"))
 	}
 	off := c.bad(Warn, setRecovery(f, intendedDays(f)), "point-in-time recovery is off: data deleted by mistake is lost")
 	return c.expect(period.Failure, "dynamodb:DescribeContinuousBackups", period.Value > 0, off, "point-in-time recovery is on, for "+days(period.Value))

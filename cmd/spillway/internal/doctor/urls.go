@@ -38,14 +38,15 @@ func checkURL(f *Facts, fn Function, want, ok, consequence string) Finding {
 	c := check{"url." + string(fn), function.Value.Name}
 	switch {
 	case auth.Failure != nil:
-		return c.unchecked(auth.Failure, "lambda:GetFunctionUrlConfig", "set functionUrls=false and deploy, then turn it on again")
+		return c.unchecked(auth.Failure, "lambda:GetFunctionUrlConfig",
+			"turn "+f.Stack.Value.Manager.Setting("functionUrls")+" off and deploy, then turn it on again")
 	case auth.Value != want:
 		fix := fmt.Sprintf("aws lambda update-function-url-config --function-name %s --auth-type %s", function.Value.Name, want)
 		return c.bad(Fail, fix, "its URL has the auth type %s: %s", auth.Value, consequence)
 	case function.Failure != nil:
 		return c.bad(Unknown, "see function."+string(fn), "its URL has the auth type %s, but the function was not checked", want)
 	case !function.Value.ServesURL:
-		return c.bad(Fail, fixRedeploy, "SPILLWAY_FUNCTION_URL is not true, so the function rejects every request to its URL")
+		return c.bad(Fail, fixRedeploy(f), "SPILLWAY_FUNCTION_URL is not true, so the function rejects every request to its URL")
 	}
 	return c.ok("%s", ok)
 }

@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"encoding/json"
 	"fmt"
 	"strconv"
 
@@ -45,18 +44,8 @@ func warmingFix(f *Facts) string {
 	load := f.WriteLoad.Value
 	units := warming.Recommend(max(load.Peak, 2*load.ThrottledPeak, float64(current)))
 	command := deployed.WarmCommand(f.TableName, units)
-	var settings map[string]string
-	if json.Unmarshal([]byte(f.Outputs[deployed.Output]), &settings) == nil && settings["table"] == "" && f.Outputs["TableName"] == f.TableName {
-		command = deployCommand(f, warming.Setting, strconv.Itoa(units))
+	if stack := f.Stack.Value; stack.CreatedStore && f.Outputs["TableName"] == f.TableName {
+		command = stack.Manager.Change(warming.Setting, strconv.Itoa(units))
 	}
 	return fmt.Sprintf("warm the table, which %s: %s", warming.DescribePrice(current, units), command)
-}
-
-// deployCommand returns the command that changes one setting of the stack.
-func deployCommand(f *Facts, name, value string) string {
-	stack := f.Stack.Value
-	if !stack.FromRelease { // a release may lack some of its settings
-		return deployed.MakeDeploy(map[string]string{"stack": stack.Name, name: value})
-	}
-	return "spillway deploy --stack " + stack.Name + " --set " + name + "=" + value
 }

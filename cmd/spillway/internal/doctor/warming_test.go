@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 func TestWarmingIsAdvisedWhenTheLoadNeedsIt(t *testing.T) {
@@ -25,18 +26,18 @@ func TestWarmingIsAdvisedWhenTheLoadNeedsIt(t *testing.T) {
 		"beyond":          {load(5200, 0), doctor.Warn, "warmWriteUnits=11000"},
 		"warmed since":    {func(f *doctor.Facts) { f.Table.Value.WarmWriteUnits = 40000 }, doctor.OK, "warm for 40000"},
 		"in progress":     {func(f *doctor.Facts) { f.Table.Value.Warming = true }, doctor.OK, "in progress"},
-		"make deploy":     {func(f *doctor.Facts) { f.Stack.Value.FromRelease = false }, doctor.Warn, "-c stack=Spillway -c warmWriteUnits=16000"},
-		"reused table":    {func(f *doctor.Facts) { f.Outputs["Settings"] = `{"table":"table"}` }, doctor.Warn, direct},
+		"make deploy":     {func(f *doctor.Facts) { f.Stack.Value.Manager.Tool = deployed.Make }, doctor.Warn, "-c stack=Spillway -c warmWriteUnits=16000"},
+		"reused table":    {func(f *doctor.Facts) { f.Stack.Value.CreatedStore = false }, doctor.Warn, direct},
 		"another table":   {func(f *doctor.Facts) { f.Outputs["TableName"] = "other" }, doctor.Warn, direct},
-		"no settings":     {func(f *doctor.Facts) { f.Outputs = nil }, doctor.Warn, direct},
+		"no outputs":      {func(f *doctor.Facts) { f.Outputs = nil }, doctor.Warn, direct},
 		"denied":          {func(f *doctor.Facts) { f.WriteLoad = trouble[doctor.WriteLoad](doctor.Denied, "") }, doctor.Unknown, "GetMetricStatistics"},
 		"provisioned":     {change: func(f *doctor.Facts) { f.Table.Value.OnDemand = false }},
 		"emulator":        {change: func(f *doctor.Facts) { f.Table.Value.WarmWriteUnits = 0 }},
 		"advice followed": {func(f *doctor.Facts) { f.Table.Value.WarmWriteUnits = 16000 }, doctor.OK, "warm for 16000"},
 	} {
 		f := healthy()
-		f.Outputs = map[string]string{"Settings": "{}", "TableName": "table"}
-		f.Stack.Value.FromRelease = true
+		f.Outputs = map[string]string{"TableName": "table"}
+		f.Stack.Value.Manager, f.Stack.Value.CreatedStore = deployed.Manager{Tool: deployed.Program, Stack: "Spillway"}, true
 		f.Table.Value.WarmWriteUnits = 4000
 		load(4000, 4000)(f)
 		c.change(f)

@@ -26,7 +26,7 @@ func checkFunctions(f *Facts) []Finding {
 	c := check{"functions.architecture", ""}
 	switch {
 	case mixed:
-		out = append(out, c.bad(Warn, fixRedeploy, "the functions have different architectures: they were not deployed together"))
+		out = append(out, c.bad(Warn, fixRedeploy(f), "the functions have different architectures: they were not deployed together"))
 	case arch != "" && unread:
 		out = append(out, c.bad(Unknown, "see the functions above", "not all functions could be read; the others are %s", arch))
 	case arch != "":
@@ -82,26 +82,26 @@ func checkFunction(f *Facts, fn Function) Finding {
 	l := fact.Value
 	c := check{"function." + string(fn), l.Name}
 	if fact.Failure != nil {
-		return c.unchecked(fact.Failure, "lambda:GetFunctionConfiguration", fixRedeploy)
+		return c.unchecked(fact.Failure, "lambda:GetFunctionConfiguration", fixRedeploy(f))
 	}
 	want := ExpectedOf(fn)
 	switch {
 	case l.State == "Pending" || l.LastUpdate == "InProgress":
 		return c.bad(Warn, "wait until it has finished, then run this again", "is being updated")
 	case l.State != "Active" && l.State != "":
-		return c.bad(Fail, "look it up in the console, then "+fixRedeploy, "is %s: %s", l.State, l.StateReason)
+		return c.bad(Fail, "look it up in the console, then "+fixRedeploy(f), "is %s: %s", l.State, l.StateReason)
 	case l.LastUpdate == "Failed":
-		return c.bad(Fail, fixRedeploy, "its last update failed")
+		return c.bad(Fail, fixRedeploy(f), "its last update failed")
 	case l.Table != f.TableName && f.TableName != "":
-		return c.bad(Fail, fixRedeploy, "uses the table %q, not %q", l.Table, f.TableName)
+		return c.bad(Fail, fixRedeploy(f), "uses the table %q, not %q", l.Table, f.TableName)
 	case l.Bucket != f.BucketName && f.BucketName != "":
-		return c.bad(Fail, fixRedeploy, "uses the bucket %q, not %q", l.Bucket, f.BucketName)
+		return c.bad(Fail, fixRedeploy(f), "uses the bucket %q, not %q", l.Bucket, f.BucketName)
 	case !strings.HasPrefix(l.Runtime, "provided."):
-		return c.bad(Fail, fixRedeploy, "its runtime is %q, not provided.al2023", l.Runtime)
+		return c.bad(Fail, fixRedeploy(f), "its runtime is %q, not provided.al2023", l.Runtime)
 	case l.Timeout < want.Timeout:
-		return c.bad(Warn, fixRedeploy, "its timeout is %v, not %v", l.Timeout, want.Timeout)
+		return c.bad(Warn, fixRedeploy(f), "its timeout is %v, not %v", l.Timeout, want.Timeout)
 	case want.Timeout < gatewayTimeout && l.Timeout > gatewayTimeout:
-		return c.bad(Warn, fixRedeploy, "its timeout is %v, but the API stops waiting after %v", l.Timeout, gatewayTimeout)
+		return c.bad(Warn, fixRedeploy(f), "its timeout is %v, but the API stops waiting after %v", l.Timeout, gatewayTimeout)
 	}
 	return c.ok("active, %s, timeout %v", l.Arch, l.Timeout)
 }
@@ -116,16 +116,16 @@ func checkSchedules(f *Facts) []Finding {
 		want := ExpectedOf(fn).Rate
 		switch {
 		case fact.Failure != nil:
-			out = append(out, c.unchecked(fact.Failure, "scheduler:GetSchedule", fixRedeploy))
+			out = append(out, c.unchecked(fact.Failure, "scheduler:GetSchedule", fixRedeploy(f)))
 		case s.State != "ENABLED":
 			const fix = "enable it in the EventBridge Scheduler console; deploying again does not undo a manual change"
 			out = append(out, c.bad(Fail, fix, "is %s: the %s does not run", strings.ToLower(s.State), fn))
 		case known && s.Target != function.Value.ARN:
-			out = append(out, c.bad(Fail, fixRedeploy, "starts %s, not the %s", s.Target, fn))
+			out = append(out, c.bad(Fail, fixRedeploy(f), "starts %s, not the %s", s.Target, fn))
 		case fn == Leader && !strings.Contains(s.Input, `"aws.scheduler"`):
-			out = append(out, c.bad(Fail, fixRedeploy, "its input does not identify the scheduler as the source"))
+			out = append(out, c.bad(Fail, fixRedeploy(f), "its input does not identify the scheduler as the source"))
 		case s.Rate != want:
-			out = append(out, c.bad(Warn, fixRedeploy, "its rate is %s, not %s", s.Rate, want))
+			out = append(out, c.bad(Warn, fixRedeploy(f), "its rate is %s, not %s", s.Rate, want))
 		case !known:
 			out = append(out, c.bad(Unknown, "see function."+string(fn), "enabled, %s, but its target was not checked", s.Rate))
 		default:
@@ -188,7 +188,7 @@ func checkAlarms(f *Facts) []Finding {
 	}
 	var out []Finding
 	if len(missing) > 0 {
-		out = append(out, c.bad(Warn, fixRedeploy, "missing: %s", strings.Join(missing, ", ")))
+		out = append(out, c.bad(Warn, fixRedeploy(f), "missing: %s", strings.Join(missing, ", ")))
 	} else {
 		out = append(out, c.ok("all %d exist", len(expected)))
 	}
@@ -200,7 +200,7 @@ func checkAlarms(f *Facts) []Finding {
 	}
 	c.name = "alarms.topic"
 	if len(unrouted) > 0 {
-		out = append(out, c.bad(Warn, "deploy with the setting alarmTopic=ARN, and subscribe a person to that SNS topic",
+		out = append(out, c.bad(Warn, "subscribe a person to an SNS topic, and send the alarms there: "+f.Stack.Value.Manager.Change("alarmTopic", "TOPIC"),
 			"these alarms notify nobody: %s", strings.Join(unrouted, ", ")))
 	} else if len(missing) < len(expected) {
 		out = append(out, c.ok("each alarm has an action"))
@@ -226,7 +226,7 @@ func checkRights(f *Facts) []Finding {
 			if n := len(fact.Value) - 1; n > 0 {
 				more = fmt.Sprintf(", and %d more", n)
 			}
-			const fix = fixRedeploy + "; if that changes nothing, restore the role's policy in IAM (CloudFormation's drift detection shows " +
+			fix := fixRedeploy(f) + "; if that changes nothing, restore the role's policy in IAM (CloudFormation's drift detection shows " +
 				"manual changes), or look for a policy that denies it, such as one of the organization"
 			out = append(out, c.bad(Fail, fix, "lacks %s on %s%s", first.Action, first.Resource, more))
 		default:

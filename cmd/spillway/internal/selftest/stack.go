@@ -70,7 +70,7 @@ func (r *Report) AddStack(f *doctor.Facts) {
 	}
 	if f.Stack.Failure == nil && len(Addresses(f.Outputs)) == 0 {
 		r.Results = append(r.Results, Result{
-			"stack", "endpoints", NotChecked, "the stack has no output ApiUrl or FunctionUrl", "pass its URLs with --endpoint",
+			"stack", "endpoints", NotChecked, "the API of the stack was not found", "pass its URLs with --endpoint",
 		})
 	}
 }

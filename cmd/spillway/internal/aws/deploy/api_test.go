@@ -17,17 +17,27 @@ import (
 func TestAPI(t *testing.T) {
 	t.Parallel()
 	const export = "<member><OutputKey>Id</OutputKey><OutputValue>abc</OutputValue><ExportName>Queue-ApiId</ExportName></member>"
-	stack := func(outputs string) string {
+	stack := func(settings, outputs string) string {
+		for key, value := range map[string]string{"TableName": "t", "BucketName": "b", deployed.Output: settings} {
+			outputs += "<member><OutputKey>" + key + "</OutputKey><OutputValue>" + value + "</OutputValue></member>"
+		}
 		return "<member><StackId>arn:aws-cn:cloudformation:cn-north-1:111122223333:stack/Queue/1</StackId><Outputs>" + outputs + "</Outputs></member>"
 	}
 	for want, stacks := range map[string]string{
-		"{aws-cn cn-north-1 111122223333 abc}": stack(export),
-		"does not export Queue-ApiId":          stack(""),
+		"{aws-cn cn-north-1 111122223333 abc}": stack("{}", export),
+		"does not export Queue-ApiId":          stack("{}", ""),
 		"does not exist":                       "",
-		"auth=jwt":                             stack(export + "<member><OutputKey>" + deployed.Output + `</OutputKey><OutputValue>{"auth":"jwt"}</OutputValue></member>`),
+		"auth=jwt":                             stack(`{"auth":"jwt"}`, export),
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			respond(w, r, "DescribeStacks", "<Stacks>"+stacks+"</Stacks>", nil)
+			switch action := r.FormValue("Action"); {
+			case action == "DescribeStacks":
+				respond(w, r, action, "<Stacks>"+stacks+"</Stacks>", nil)
+			case strings.Contains(stacks, export): // the export suffices
+				respond(w, r, action, "", &apiError{"AccessDenied", "not allowed"})
+			default:
+				respond(w, r, action, " ", nil)
+			}
 		}))
 		t.Cleanup(server.Close)
 		d := deploy.New(aws.Config{

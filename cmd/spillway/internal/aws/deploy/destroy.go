@@ -162,26 +162,18 @@ func (d *Deployer) destroyCommand(name string) string {
 
 // resourcesOf matches logical IDs as well as types, so it does not return the table or bucket of another program.
 func (d *Deployer) resourcesOf(ctx context.Context, s *stack) (own ownResources, _ error) {
-	pages := cloudformation.NewListStackResourcesPaginator(d.cloudformation, &cloudformation.ListStackResourcesInput{StackName: s.StackId})
-	for pages.HasMorePages() {
-		page, err := pages.NextPage(ctx)
-		if err != nil {
-			return own, awsError("list the resources of "+*s.StackName, err)
-		}
-		for _, r := range page.StackResourceSummaries {
-			kind, id, name := aws.ToString(r.ResourceType), aws.ToString(r.LogicalResourceId), aws.ToString(r.PhysicalResourceId)
-			switch {
-			case kind == "AWS::DynamoDB::Table" && strings.HasPrefix(id, "SpillwayTable"):
-				own.table = name
-			case kind == "AWS::S3::Bucket" && strings.HasPrefix(id, "SpillwayBucket"):
-				own.bucket = name
-			case kind == "AWS::IAM::Role" && strings.HasPrefix(id, "SpillwayConsumeRole"):
-				own.dispatcherRole = name
-			case kind == "AWS::Lambda::Function":
-				own.functions = append(own.functions, name)
-			case deployed.IsLogGroup(kind, id) && name != "":
-				own.logGroups = append(own.logGroups, name)
-			}
+	found, err := d.account.Standalone(ctx, (*types.Stack)(s))
+	if err != nil {
+		return own, awsError("list the resources of "+*s.StackName, err)
+	}
+	own.table, own.bucket = found.ID("AWS::DynamoDB::Table", "Table"), found.ID("AWS::S3::Bucket", "Bucket")
+	own.dispatcherRole = found.ID("AWS::IAM::Role", "ConsumeRole")
+	for _, r := range found.Resources(deployed.FunctionType) {
+		own.functions = append(own.functions, r.ID)
+	}
+	for _, r := range found.Resources(deployed.LogGroupType) {
+		if r.ID != "" {
+			own.logGroups = append(own.logGroups, r.ID)
 		}
 	}
 	retained, err := d.account.RetainedLogGroups(ctx, *s.StackId)

@@ -93,8 +93,9 @@ func (f *fakeStore) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	case action == "ListStackResources":
 		const member = "<member><ResourceType>%s</ResourceType><LogicalResourceId>%s</LogicalResourceId><PhysicalResourceId>%s</PhysicalResourceId></member>"
 		respond(rw, r, action, fmt.Sprintf("<StackResourceSummaries>"+member+member+member+member+"</StackResourceSummaries>",
-			"AWS::DynamoDB::Table", f.construct+"Table1", "t", "AWS::S3::Bucket", f.construct+"Bucket1", "b",
-			"AWS::IAM::Role", f.construct+"ConsumeRole1", "r", "AWS::Logs::LogGroup", f.construct+"LeaderLogs1", "logs"), nil)
+			"AWS::DynamoDB::Table", f.construct+"Table0A1B2C3D", "t", "AWS::S3::Bucket", f.construct+"Bucket0A1B2C3D", "b",
+			"AWS::IAM::Role", f.construct+"ConsumeRole0A1B2C3D", "r",
+			"AWS::Logs::LogGroup", f.construct+"LeaderLogs0A1B2C3D", "logs"), nil)
 	default:
 		r.Body = io.NopCloser(strings.NewReader(string(body)))
 		f.account.ServeHTTP(rw, r)

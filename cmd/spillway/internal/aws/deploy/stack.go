@@ -49,8 +49,8 @@ func awsError(what string, err error) error {
 	}
 }
 
-// token returns an idempotency token, by which AWS recognizes a retry.
-func token() *string { return aws.String(fmt.Sprintf("spillway-%d", time.Now().UnixNano())) }
+// token returns an idempotency token, by which AWS recognizes a retry. It also names a change set.
+func token() *string { return aws.String(fmt.Sprint(deployed.ChangeSetPrefix, time.Now().UnixNano())) }
 
 // describe looks up a stack by name or ID, and returns nil if there is none. Only the ID finds a deleted stack.
 func (d *Deployer) describe(ctx context.Context, name string) (*stack, error) {

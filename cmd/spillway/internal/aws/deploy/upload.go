@@ -16,6 +16,7 @@ import (
 	s3types "github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/regions"
 	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/internal/config/exit"
@@ -31,7 +32,7 @@ func (d *Deployer) upload(
 		return "", "", awsError("determine the AWS account", err)
 	}
 	if bucket == "" {
-		bucket = fmt.Sprintf("spillway-releases-%s-%s", *caller.Account, d.region)
+		bucket = deployed.CodeBucketPrefix + *caller.Account + "-" + d.region
 	}
 	if err := d.ensureBucket(ctx, bucket, *caller.Account, tags); err != nil {
 		return "", "", err

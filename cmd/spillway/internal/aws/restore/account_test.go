@@ -65,6 +65,8 @@ type fakeTable struct {
 	tags         map[string]string
 }
 
+const codeBucket = "spillway-releases-111122223333-" + region
+
 type fakeStack struct {
 	status   string
 	table    string
@@ -87,7 +89,7 @@ func newAccount(t *testing.T) *account {
 		}},
 		stack: fakeStack{
 			status: "CREATE_COMPLETE", table: oldTable, settings: "{}", honorsGate: true, deletionPolicy: "Retain",
-			parameters: map[string]string{"codeBucket": "code", "rateLimit": "500", "table": "", "bucket": ""},
+			parameters: map[string]string{"codeBucket": codeBucket, "rateLimit": "500", "table": "", "bucket": ""},
 		},
 	}
 	a.millis.Store(time.Date(2026, time.January, 31, 12, 0, 0, 0, time.UTC).UnixMilli())
@@ -384,8 +386,11 @@ func (a *account) cloudformation(form url.Values) any {
 	case "DescribeStacks":
 		result = s.describe()
 	case "ListStackResources":
-		result = "<StackResourceSummaries><member><ResourceType>AWS::Lambda::Function</ResourceType><PhysicalResourceId>compactor</PhysicalResourceId>" +
-			"<LogicalResourceId>QueueCompactor0A1B2C3D</LogicalResourceId></member></StackResourceSummaries>"
+		for _, name := range []string{"Produce", "Consume", "Leader", "Compactor"} {
+			result += "<member><ResourceType>AWS::Lambda::Function</ResourceType><PhysicalResourceId>" + name + "</PhysicalResourceId>" +
+				"<LogicalResourceId>Spillway" + name + "0A1B2C3D</LogicalResourceId></member>"
+		}
+		result = "<StackResourceSummaries>" + result + "</StackResourceSummaries>"
 	case "CreateChangeSet":
 		if form.Get("UsePreviousTemplate") != "true" || s.busy > 0 {
 			return apiError("ValidationError")

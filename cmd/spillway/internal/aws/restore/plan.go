@@ -2,7 +2,6 @@ package restore
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -122,12 +121,13 @@ func (r *Restorer) planSwitch(ctx context.Context, s *stack, j, latest *journal,
 // key, copySettings gives target that one.
 func (r *Restorer) checkKeyUsable(ctx context.Context, s *stack, target string) error {
 	current, err := r.describeTable(ctx, s.table)
-	if err != nil || deployed.TableKey(current) != "" || s.settings() == nil {
+	if err != nil || deployed.TableKey(current) != "" || s.Settings == nil {
 		return err
 	}
 	table, err := r.describeTable(ctx, target)
-	if key := deployed.TableKey(table); key != "" && !deployed.HasKey(deployed.Keys(s.settings()), key) {
-		return conflict(s.name, "its functions may not use the KMS key of table %s; first deploy with %s in %s", target, key, deployed.PreviousKeysSetting)
+	if key := deployed.TableKey(table); key != "" && !deployed.HasKey(deployed.Keys(s.Settings), key) {
+		return conflict(s.name, "its functions may not use the KMS key of table %s; first deploy with %s in %s",
+			target, key, s.Manager.Setting(deployed.PreviousKeysSetting))
 	}
 	return err
 }
@@ -137,15 +137,15 @@ func (r *Restorer) checkSwitchable(ctx context.Context, s *stack) error {
 	if err := checkStatus(s); err != nil {
 		return err
 	}
-	if s.settings()["data"] == "destroy" {
-		return conflict(s.name, "it has data=destroy, so the switch would delete its table and bucket; first run: %s",
-			deployed.MakeDeploy(map[string]string{"stack": s.name, "data": "keep"}))
+	if s.DeletesData() {
+		return conflict(s.name, "it destroys its data when that is removed (data=destroy), so the switch would delete its table and bucket; "+
+			"change that first: %s", s.Manager.KeepData())
 	}
-	env, err := r.readCompactorEnvironment(ctx, s.name)
+	compactor, err := r.readCompactor(ctx, s)
 	if err != nil {
 		return err
 	}
-	if env[gateVariable] == "" {
+	if !compactor.HonorsGate {
 		return conflict(s.name, "its functions are too old to honor the deletion gate, and would delete the restored bodies again; "+
 			"deploy this version first, which leaves the restore window as it is")
 	}
@@ -153,7 +153,8 @@ func (r *Restorer) checkSwitchable(ctx context.Context, s *stack) error {
 	case err != nil:
 		return err
 	case table == nil:
-		return conflict(s.name, "its table %s no longer exists; restore that table's backup in DynamoDB, and deploy with the result and --replace-store %[1]s", s.table)
+		return conflict(s.name, "its table %s no longer exists; restore that table's backup in DynamoDB, and switch to the result: %s",
+			s.table, s.Manager.SwitchStore(s.bucket, "RESTORED", s.table))
 	}
 	stores, err := r.openReadable(ctx, s.table, s.bucket)
 	if err != nil {
@@ -169,8 +170,8 @@ func (r *Restorer) checkChosen(ctx context.Context, s *stack, target string) err
 	if err != nil {
 		return err
 	}
-	owner, settings := stores.BucketOwner(), s.settings()
-	owner.Clock, owner.CreatedByStack = r.Clock, settings != nil && settings["table"] == ""
+	owner := stores.BucketOwner()
+	owner.Clock, owner.CreatedByStack = r.Clock, s.createdStore
 	gate, err := owner.Gate().Check(ctx)
 	if err != nil || gate.State != bucketowner.StateClosed || gate.IsChosenTable(target) {
 		return err
@@ -183,22 +184,14 @@ func checkStatus(s *stack) error {
 		types.StackStatusCreateComplete, types.StackStatusUpdateComplete, types.StackStatusUpdateRollbackComplete,
 		types.StackStatusImportComplete, types.StackStatusImportRollbackComplete,
 	}
+	status := s.Stack.StackStatus
 	switch {
-	case slices.Contains(updatable, s.status):
+	case slices.Contains(updatable, status):
 		return nil
-	case s.status == types.StackStatusUpdateRollbackFailed:
-		return conflict(s.name, "it cannot be updated (%s); first run: aws cloudformation continue-update-rollback --stack-name %s", s.status, s.name)
+	case status == types.StackStatusUpdateRollbackFailed:
+		return conflict(s.name, "it cannot be updated (%s); first run: aws cloudformation continue-update-rollback --stack-name %s", status, s.Manager.Stack)
 	}
-	return conflict(s.name, "it cannot be updated (%s); deploy it again first", s.status)
-}
-
-// settings returns the stack's settings, or nil for a user's own app, which does not publish them.
-func (s *stack) settings() map[string]string {
-	var settings map[string]string
-	if json.Unmarshal([]byte(s.outputs[deployed.Output]), &settings) != nil {
-		return nil
-	}
-	return settings
+	return conflict(s.name, "it cannot be updated (%s); deploy it again first", status)
 }
 
 // describeSteps returns what a restore is going to do, as phrases that follow "this will".
@@ -223,10 +216,10 @@ func (r *Restorer) describeSteps(ctx context.Context, s *stack, j *journal) ([]s
 		if from, to := warmReadUnits(next), warmReadUnits(old); to > from && isOnDemand(old) {
 			steps = append(steps, fmt.Sprintf("warm the table from %d to %d read units a second, for a one-time charge", from, to))
 		}
-		if s.fromRelease {
+		if s.switchesItself() {
 			steps = append(steps, "switch the stack to table "+j.NewTable)
 		} else {
-			steps = append(steps, "stop until you have deployed the stack with table "+j.NewTable+", because the CDK has deployed it")
+			steps = append(steps, "stop until you have switched the stack ("+s.Manager.SwitchStore(j.Bucket, j.NewTable, j.OldTable)+")")
 		}
 	}
 	return append(steps, "hand the deletion gate to that table, and keep table "+j.OldTable), nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/config/stacks"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -17,6 +18,7 @@ import (
 
 // Options select what to restore.
 type Options struct {
+	// Stack is the value of --stack.
 	Stack string
 	// Time is the time to restore, in whole seconds.
 	Time time.Time
@@ -201,20 +203,15 @@ func (r *Restorer) gateOf(stores *cloud.Stores) *bucketowner.Gate {
 	return owner.Gate()
 }
 
-// switchStack updates a stack from a release. In any other stack the table is no parameter, and the next deployment of its app
-// would undo a change of the template, so the user must deploy it.
+// switchStack updates the stack, or else fails with what its user must deploy.
 func (r *run) switchStack(ctx context.Context) error {
 	j := r.journal
-	switch {
-	case r.stack.fromRelease:
-	case r.stack.settings() != nil:
-		j.Commands.Switch = fmt.Sprintf("AWS_REGION=%s make deploy CONTEXT='-c stack=%s -c bucket=%s -c table=%s -replace-store %s'",
-			r.AWS.Region, j.Stack, j.Bucket, j.NewTable, j.OldTable)
+	switch how := r.stack.Manager.SwitchStore(j.Bucket, j.NewTable, j.OldTable); {
+	case r.stack.Manager.Tool == deployed.Make:
+		j.Commands.Switch = "AWS_REGION=" + r.AWS.Region + " " + how
 		return conflict(j.Stack, "table %s is ready, but only make deploy can switch this stack to it", j.NewTable)
-	default:
-		return conflict(j.Stack, "table %s is ready, but only your own app can switch this stack to it: deploy that with "+
-			"Existing: &spillway.Existing{BucketName: %q, TableName: %[1]q}, and then resume; if it has DestroyData, first deploy it without that",
-			j.NewTable, j.Bucket)
+	case !r.stack.switchesItself():
+		return conflict(j.Stack, "table %s is ready, but only what manages this stack can switch to it for good: %s; then resume", j.NewTable, how)
 	}
 	r.Progress("switching stack " + j.Stack + " to table " + j.NewTable)
 	if err := deploy.New(r.AWS, r.PathStyle, r.Progress, r.PollInterval).SwitchTable(ctx, j.Stack, j.OldTable, j.NewTable); err != nil {

@@ -120,7 +120,7 @@ func TestRefusals(t *testing.T) {
 			a.createTable("Other")
 			a.tables[oldTable].key = ""
 			a.tables["Other"], *o = &fakeTable{key: "arn:dropped"}, restore.Options{Table: "Other"}
-		}, queue.KindConflict, "arn:dropped in previousKmsKeys"},
+		}, queue.KindConflict, "arn:dropped in the setting previousKmsKeys"},
 		"another deployment's table": {func(a *account, o *restore.Options) {
 			a.createTable("Other")
 			a.tables["Other"], *o = &fakeTable{}, restore.Options{Table: "Other"}
@@ -224,14 +224,19 @@ func TestSwitchThatWouldDeleteTheOldTableIsRefused(t *testing.T) {
 	wantError(t, err, queue.KindConflict, "CloudFormation would delete Table")
 }
 
-func TestStackOfTheCDKIsSwitchedByItsUser(t *testing.T) {
-	for name, tc := range map[string]struct{ settings, advice string }{
-		"make deploy": {"{}", "make deploy CONTEXT='-c stack=Shop -c bucket=" + bucket + " -c table=NEW -replace-store " + oldTable + "'"},
-		"an own app":  {"", `spillway.Existing{BucketName: "` + bucket + `", TableName: "NEW"}`},
+func TestStackOfAnotherToolIsSwitchedByItsUser(t *testing.T) {
+	for name, tc := range map[string]struct {
+		settings   string
+		parameters map[string]string
+		advice     string
+	}{
+		"make deploy": {"{}", nil, "make deploy CONTEXT='-c stack=Shop -c bucket=" + bucket + " -c table=NEW -replace-store " + oldTable + "'"},
+		"Terraform":   {"{}", map[string]string{"codeBucket": "own"}, "parameters table to NEW and bucket to " + bucket},
+		"an own app":  {"", nil, `spillway.Existing{BucketName: "` + bucket + `", TableName: "NEW"}`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := newIncident(t)
-			in.stack.parameters, in.stack.settings = nil, tc.settings
+			in.stack.parameters, in.stack.settings = tc.parameters, tc.settings
 			result, err := in.restore(restore.Options{Time: in.at})
 			wantError(t, err, queue.KindConflict, "is ready")
 			if got := err.Error() + result.Commands.Switch; !strings.Contains(got, strings.ReplaceAll(tc.advice, "NEW", in.newTable())) {

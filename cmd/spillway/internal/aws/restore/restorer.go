@@ -8,11 +8,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	"github.com/aws/aws-sdk-go-v2/service/lambda"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/storeformat"
@@ -38,7 +38,7 @@ type Restorer struct {
 	Config
 	cloudformation *cloudformation.Client
 	dynamodb       *dynamodb.Client
-	lambda         *lambda.Client
+	account        *deployed.Account
 	s3             *s3.Client
 }
 
@@ -63,7 +63,7 @@ func New(c Config) *Restorer {
 		Config:         c,
 		cloudformation: cloudformation.NewFromConfig(cfg),
 		dynamodb:       dynamodb.NewFromConfig(cfg),
-		lambda:         lambda.NewFromConfig(cfg),
+		account:        deployed.In(cfg),
 		s3:             s3.NewFromConfig(cfg, func(o *s3.Options) { o.UsePathStyle = c.PathStyle }),
 	}
 }

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -15,7 +16,9 @@ import (
 // tableName names a table that holds the state of a stack at a time, so that a second run finds the table of the first.
 // purpose is a word such as "restored".
 func tableName(stack, purpose string, at time.Time) string {
-	return stack + "-" + purpose + "-" + at.UTC().Format("20060102T150405Z")
+	const maxLength = 255
+	end := "-" + purpose + "-" + at.UTC().Format("20060102T150405Z")
+	return strings.ReplaceAll(stack[:min(len(stack), maxLength-len(end))], "/", "-") + end
 }
 
 // restoreTable restores source as of at into the table target, unless that exists, and waits until it is active. The new table

@@ -11,6 +11,7 @@ import (
 	iamtypes "github.com/aws/aws-sdk-go-v2/service/iam/types"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 // rights uses IAM's policy simulator to find the permissions that each function's role lacks.
@@ -108,7 +109,7 @@ func (s *surveyor) simulate(
 
 // invoke asks IAM whether the caller may call the API at API Gateway.
 func (s *surveyor) invoke(ctx context.Context) {
-	api, t := s.resource("AWS::ApiGatewayV2::Api", "Api")
+	api, t := s.resource(deployed.APIType, "Api")
 	if t != nil {
 		s.facts.Invoke.Failure = t
 		return

@@ -13,12 +13,12 @@ import (
 
 // These patterns match the resources of the construct's AddSQSSource. The 42 digits are the queue's construct address.
 var (
-	sourceMapping = regexp.MustCompile(`^AWS::Lambda::EventSourceMapping .*Source.*Function[0-9a-f]{42}$`)
-	sourceAlarm   = regexp.MustCompile(`^` + alarmType + ` .*Source(Failures|.*Crashes|.*[0-9a-f]{42}Stalled)$`)
+	sourceMapping = regexp.MustCompile(`^Source.*Function[0-9a-f]{42}$`)
+	sourceAlarm   = regexp.MustCompile(`^Source(Failures|.*Crashes|.*[0-9a-f]{42}Stalled)$`)
 )
 
 func (s *surveyor) sources(ctx context.Context) {
-	for _, uuid := range s.matching(sourceMapping) {
+	for _, uuid := range s.matching(mappingType, sourceMapping) {
 		out, err := s.lambda.GetEventSourceMapping(ctx, &lambda.GetEventSourceMappingInput{UUID: &uuid})
 		fact := factOf(out, err, func(out *lambda.GetEventSourceMappingOutput) doctor.Source {
 			return doctor.Source{QueueARN: aws.ToString(out.EventSourceArn), State: aws.ToString(out.State)}
@@ -28,11 +28,14 @@ func (s *surveyor) sources(ctx context.Context) {
 	}
 }
 
-// matching returns the sorted physical IDs of the resources whose key matches pattern.
-func (s *surveyor) matching(pattern *regexp.Regexp) (ids []string) {
-	for key, physical := range s.resources {
-		if pattern.MatchString(key) {
-			ids = append(ids, physical)
+// matching returns the sorted physical IDs of the deployment's resources of a type whose names match pattern.
+func (s *surveyor) matching(kind string, pattern *regexp.Regexp) (ids []string) {
+	if s.deployment == nil {
+		return nil
+	}
+	for _, r := range s.deployment.Resources(kind) {
+		if pattern.MatchString(r.Name) {
+			ids = append(ids, r.ID)
 		}
 	}
 	slices.Sort(ids)

@@ -25,6 +25,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/survey"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 const (
@@ -95,7 +96,9 @@ func fakeOutput(input any) any {
 		}
 		return &lambda.GetFunctionConfigurationOutput{Role: in.FunctionName, Environment: &lambdatypes.EnvironmentResponse{Variables: variables}}
 	case *lambda.GetFunctionUrlConfigInput:
-		return &lambda.GetFunctionUrlConfigOutput{AuthType: map[string]lambdatypes.FunctionUrlAuthType{"Consume": "AWS_IAM", "Sqs": "NONE"}[*in.FunctionName]}
+		return &lambda.GetFunctionUrlConfigOutput{
+			FunctionUrl: aws.String(embeddedURL), AuthType: map[string]lambdatypes.FunctionUrlAuthType{"Consume": "AWS_IAM", "Sqs": "NONE"}[*in.FunctionName],
+		}
 	case *lambda.GetFunctionConcurrencyInput:
 		return &lambda.GetFunctionConcurrencyOutput{ReservedConcurrentExecutions: map[string]*int32{"Consume": aws.Int32(7)}[*in.FunctionName]}
 	case *lambda.GetEventSourceMappingInput:
@@ -160,11 +163,15 @@ func describeStacks(only string) *cloudformation.DescribeStacksOutput {
 func listResources(stack string) *cloudformation.ListStackResourcesOutput {
 	out := new(cloudformation.ListStackResourcesOutput)
 	resources := maps.Clone(stacks[stack].resources)
+	prefix := "Queue"
+	if stacks[stack].outputs["Settings"] != "" {
+		prefix = "Spillway"
+	}
 	resources["Lambda::Function"] = []string{"Produce", "Consume", "Sqs", "Leader", "Compactor"}
 	for kind, ids := range resources {
 		for _, id := range ids {
 			out.StackResourceSummaries = append(out.StackResourceSummaries, cfntypes.StackResourceSummary{
-				ResourceType: aws.String("AWS::" + kind), LogicalResourceId: aws.String("Queue" + id + "0123ABCD"), PhysicalResourceId: &id,
+				ResourceType: aws.String("AWS::" + kind), LogicalResourceId: aws.String(prefix + id + "0123ABCD"), PhysicalResourceId: &id,
 			})
 		}
 	}
@@ -200,16 +207,19 @@ func surveyAccount(t *testing.T, p survey.Place) *doctor.Facts {
 
 func TestStackIsFoundByEitherURL(t *testing.T) {
 	t.Parallel()
-	standard := doctor.Stack{Name: "Spillway", NeedsRestore: true, NeedsOnDemand: true, HasSettings: true}
+	standard := doctor.Stack{
+		Name: "Spillway", Manager: deployed.Manager{Tool: deployed.Make, Stack: "Spillway"}, NeedsRestore: true, NeedsOnDemand: true, HasSettings: true, CreatedStore: true,
+	}
+	embedded := doctor.Stack{Name: "Embedded", Manager: deployed.Manager{Tool: deployed.GoConstruct, Stack: "Embedded"}}
 	mismatch := standard
 	mismatch.OtherEndpoint = true
-	lean := doctor.Stack{Name: "Lean", EssentialAlarms: true, HasSettings: true}
+	lean := doctor.Stack{Name: "Lean", Manager: deployed.Manager{Tool: deployed.Make, Stack: "Lean"}, EssentialAlarms: true, HasSettings: true, CreatedStore: true}
 	for place, want := range map[survey.Place]doctor.Stack{
 		{URL: standardURL, FindByURL: true}:                                 standard,
 		{URL: "https://queue.example", FindByURL: true}:                     standard,
 		{URL: leanURL, FindByURL: true}:                                     lean,
 		{URL: leanGatewayURL, FindByURL: true}:                              lean,
-		{URL: embeddedURL, FindByURL: true}:                                 {Name: "Embedded"},
+		{URL: embeddedURL, FindByURL: true}:                                 embedded,
 		{URL: "https://other.lambda-url.eu-west-1.on.aws", FindByURL: true}: mismatch,
 		{URL: leanURL}: mismatch,
 	} {

@@ -202,7 +202,7 @@ func (s *surveyor) gate(ctx context.Context) {
 	stores, err := cloud.New(s.cfg, cloud.Config{Table: f.TableName, Bucket: f.BucketName})
 	if err == nil {
 		owner, stack := stores.BucketOwner(), &f.Stack.Value
-		owner.CreatedByStack = stack.HasSettings && !stack.ReusesStore && f.TableName == f.Outputs["TableName"] && f.BucketName == f.Outputs["BucketName"]
+		owner.CreatedByStack = stack.CreatedStore && f.TableName == f.Outputs["TableName"] && f.BucketName == f.Outputs["BucketName"]
 		gate, err = doctor.ReadGate(ctx, owner)
 	}
 	f.Gate = factOf(gate, err, func(gate doctor.Gate) doctor.Gate { return gate })

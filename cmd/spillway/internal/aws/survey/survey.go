@@ -27,12 +27,13 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
 // Place identifies the deployment to survey.
 type Place struct {
-	// Stack is the CloudFormation stack, or empty. Its outputs are the defaults for Table, Bucket and URL.
+	// Stack is the value of --stack, or empty. Its outputs are the defaults for Table, Bucket and URL.
 	Stack string
 	// FindByURL makes Stack a default only: the stack that has URL among its outputs takes its place.
 	FindByURL bool
@@ -58,12 +59,13 @@ type Options struct {
 
 // surveyor performs the lookups. Its fields are set before the concurrent lookups start.
 type surveyor struct {
-	o         Options
-	place     Place
-	cfg       aws.Config
-	facts     *doctor.Facts
-	resources map[string]string // physical IDs, keyed by "TYPE LOGICAL-ID" without the CDK's hash
+	o          Options
+	place      Place
+	cfg        aws.Config
+	facts      *doctor.Facts
+	deployment *deployed.Deployment // nil if it was not found
 
+	account        *deployed.Account
 	cloudformation *cloudformation.Client
 	cloudwatch     *cloudwatch.Client
 	dynamodb       *dynamodb.Client
@@ -81,7 +83,7 @@ func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Fac
 		facts: &doctor.Facts{
 			Now: o.Clock(), Program: o.Program, Region: cfg.Region, TableName: p.Table, BucketName: p.Bucket, API: doctor.API{URL: p.URL},
 		},
-		resources:      map[string]string{},
+		account:        deployed.In(cfg),
 		cloudformation: cloudformation.NewFromConfig(cfg),
 		cloudwatch:     cloudwatch.NewFromConfig(cfg),
 		dynamodb:       dynamodb.NewFromConfig(cfg),

@@ -15,11 +15,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/scheduler"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 // Types of stack resources.
 const (
-	functionType = "AWS::Lambda::Function"
+	functionType = deployed.FunctionType
+	mappingType  = "AWS::Lambda::EventSourceMapping"
 	alarmType    = "AWS::CloudWatch::Alarm"
 )
 
@@ -193,7 +195,7 @@ func (s *surveyor) schedules(ctx context.Context) {
 
 func (s *surveyor) alarms(ctx context.Context) {
 	fact := &s.facts.Alarms
-	ids := map[string]string{} // logical ID suffixes, keyed by alarm name
+	ids := map[string]string{} // construct IDs, keyed by alarm name
 	var names []string
 	for _, want := range s.facts.ExpectedAlarms() {
 		name, t := s.resource(alarmType, want)
@@ -207,8 +209,8 @@ func (s *surveyor) alarms(ctx context.Context) {
 		}
 	}
 	fact.Value = map[string]doctor.Alarm{}
-	if len(s.matching(sourceMapping)) > 0 {
-		names = append(names, s.matching(sourceAlarm)...)
+	if len(s.matching(mappingType, sourceMapping)) > 0 {
+		names = append(names, s.matching(alarmType, sourceAlarm)...)
 	}
 	alarms, err := s.describeAlarms(ctx, names)
 	if err != nil {

@@ -34,7 +34,8 @@ suggests a fix for any problem. The exit code is 1 if a check fails.
 
 On AWS it checks credentials, clock, API and its version, function URLs, table, bucket, restore windows,
 functions, schedules, alarms and permissions. Without --stack, an API Gateway URL or a function URL in --endpoint selects its stack.
-Resource names are read from the stack's outputs; --table, --bucket and --endpoint override them.
+Resource names are read from the stack; --table, --bucket and --endpoint override them. If a stack has several deployments,
+add the path of one's construct, as in --stack Shop/Queue.
 
 With --postgres it checks the connection and its TLS, the primary, the version, the settings that durability
 depends on, the synchronous standby, vacuuming, free connections, notifications, the clock, the schema, where the
