@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -38,7 +39,7 @@ func (f *fixture) must(results ...any) {
 	}
 }
 
-// sampleJobs has keys, headers, a duplicate and a body that must be uploaded.
+// sampleJobs has keys, headers, a duplicate and bodies that must be uploaded.
 func sampleJobs(t *testing.T) []client.Message {
 	return []client.Message{
 		{Body: []byte("first")},
@@ -46,6 +47,7 @@ func sampleJobs(t *testing.T) []client.Message {
 		{Body: []byte("twice")},
 		{Key: []byte("a"), Body: []byte("a1"), Headers: map[string]string{"color": "red"}},
 		{Key: []byte("a"), Body: seed.Bytes(t, maxInlineBytes+1), Headers: map[string]string{"size": "large"}},
+		{Key: []byte("a"), Body: bytes.Repeat([]byte("2"), maxInlineBytes+1)},
 		{Key: []byte("a"), Body: []byte("a3")},
 		{Key: []byte("b")},
 		{Body: []byte("last")},
@@ -132,13 +134,16 @@ type roundTripFunc func(*http.Request) (*http.Response, error)
 
 func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// clientThrough returns a client without retries that passes each request, numbered from 0, to intercept.
+// clientThrough returns a client without retries that passes each request, numbered from 0, to intercept. Requests take turns.
 func (f *fixture) clientThrough(intercept func(number int, r *http.Request) (*http.Response, error)) *client.Client {
 	f.Helper()
+	var mu sync.Mutex // held during intercept; guards requests
 	requests := 0
 	c, err := client.New(f.url, client.Options{
 		Retry: client.RetryPolicy{Attempts: 1},
 		HTTPClient: &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			mu.Lock()
+			defer mu.Unlock()
 			requests++
 			return intercept(requests-1, r)
 		})},

@@ -1,6 +1,7 @@
 package backfill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -21,8 +22,8 @@ const (
 	// requestJobs and requestBytes limit one request. With one more job, it still fits a Lambda function's event.
 	requestJobs  = 5000
 	requestBytes = 2 << 20
-	// maxInlineBytes is the size above which a body is uploaded.
-	maxInlineBytes = queue.DefaultMaxMessageBytes
+	// referenceBytes is the size of uploaded bodies from which they are submitted. Until then no worker sees them, and a kill loses them.
+	referenceBytes = 16 << 20
 	// conflictPause lets the winner of a conflict go ahead.
 	conflictPause = 200 * time.Millisecond
 )
@@ -80,30 +81,39 @@ func (s *Sender) withTimeout(ctx context.Context, call func(context.Context) err
 	return call(ctx)
 }
 
-// sendFrom sends the jobs after at, and advances it.
+// sendFrom sends the jobs after at, and advances it. A request has either inline bodies or references, so only one of them is ever pending.
 func (s *Sender) sendFrom(ctx context.Context, at *position) error {
 	encoder := batch.NewEncoder(batch.Options{})
-	for next, err := range s.jobs.from(at.sent) {
+	var uploaded references
+	for next, err := range s.uploadAhead(ctx, at.sent) {
 		if err != nil {
-			return err
+			return cmp.Or(s.sendBatch(ctx, at, encoder), s.sendReferences(ctx, at, &uploaded), err)
 		}
-		isLarge := len(next.Body) > maxInlineBytes || len(next.deadLetterID) > 0
+		isLarge := next.uploaded != nil
 		if isLarge || encoder.Len() >= s.jobsPerRequest || encoder.SizeBound() >= requestBytes {
 			if err := s.sendBatch(ctx, at, encoder); err != nil {
 				return err
 			}
 		}
+		if !isLarge || !uploaded.hasRoomFor(next.job, s.jobsPerRequest) {
+			if err := s.sendReferences(ctx, at, &uploaded); err != nil {
+				return err
+			}
+		}
 		if isLarge {
-			err = s.sendLarge(ctx, at, next)
+			uploaded.add(next)
 		} else {
 			next.Slot = at.slotOf(next.Key, at.sent+uint64(encoder.Len()))
 			err = encoder.Add(&next.Record)
+		}
+		if uploaded.bodyBytes >= referenceBytes {
+			err = s.sendReferences(ctx, at, &uploaded)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return s.sendBatch(ctx, at, encoder)
+	return cmp.Or(s.sendBatch(ctx, at, encoder), s.sendReferences(ctx, at, &uploaded))
 }
 
 // sendBatch sends the jobs of encoder, if it has any, and resets it.
@@ -121,43 +131,42 @@ func (s *Sender) sendBatch(ctx context.Context, at *position, encoder *batch.Enc
 	})
 }
 
-func (s *Sender) sendLarge(ctx context.Context, at *position, next *job) error {
-	object, err := s.upload(ctx, next)
-	if err != nil {
-		return err
-	}
-	reference := client.Reference{
-		Object: object, Message: client.Message{Key: next.Key, Headers: next.Headers.Map(), TTL: next.TTL, DedupID: string(next.DedupID)},
-		KeyDerived: true, // a job has the key of its input, or none
-	}
-	return s.commit(ctx, at, func(ctx context.Context, guard client.Guard) ([]client.Result, error) {
-		results, err := s.backfill.client.Reference(ctx, s.backfill.Name, []client.Reference{reference}, guard)
-		if err != nil {
-			return nil, err
-		}
-		return results[0].Results, nil
-	})
+// references are consecutive jobs whose bodies have been uploaded.
+type references struct {
+	list      []client.Reference
+	bodyBytes int64
+	// fieldBytes is the size of their other fields.
+	fieldBytes int
 }
 
-func (s *Sender) upload(ctx context.Context, next *job) (client.Object, error) {
-	c, topic := s.backfill.client, s.backfill.Name
-	if len(next.deadLetterID) == 0 {
-		return c.UploadBytes(ctx, topic, next.Body)
+// hasRoomFor reports whether one commit can also take next. It leaves half of a commit's bytes for what the server adds.
+func (r *references) hasRoomFor(next *job, maxJobs int) bool {
+	return len(r.list) < min(maxJobs, queue.MaxCommitRefs) && r.fieldBytes+next.size()-len(next.Body) <= queue.MaxCommitRefBytes/2
+}
+
+func (r *references) add(next *queuedJob) {
+	r.list = append(r.list, client.Reference{
+		Object: next.object, Message: client.Message{Key: next.Key, Headers: next.Headers.Map(), TTL: next.TTL, DedupID: string(next.DedupID)},
+		KeyDerived: true, // a job has the key of its input, or none
+	})
+	r.bodyBytes += next.object.Size
+	r.fieldBytes += next.size() - len(next.Body)
+}
+
+// sendReferences sends the jobs of uploaded, if it has any, and resets it.
+func (s *Sender) sendReferences(ctx context.Context, at *position, uploaded *references) error {
+	list := uploaded.list
+	if len(list) == 0 {
+		return nil
 	}
-	id, err := queue.ParseMessageID(string(next.deadLetterID))
-	if err != nil {
-		return client.Object{}, err
-	}
-	deadLetter, err := c.GetMessage(ctx, s.jobs.deadLetterTopic, id)
-	if err != nil {
-		return client.Object{}, err
-	}
-	body, err := deadLetter.Open(ctx)
-	if err != nil {
-		return client.Object{}, err
-	}
-	defer body.Close() //nolint:errcheck // it was only read
-	return c.Upload(ctx, topic, body, deadLetter.Size)
+	*uploaded = references{}
+	return s.commit(ctx, at, func(ctx context.Context, guard client.Guard) (results []client.Result, _ error) {
+		outcomes, err := s.backfill.client.Reference(ctx, s.backfill.Name, list, guard)
+		for _, outcome := range outcomes {
+			results = append(results, outcome.Results...)
+		}
+		return results, err
+	})
 }
 
 // commit makes one conditional request, and advances at by its jobs.
