@@ -45,24 +45,29 @@ func (o *options) runJobs(ctx context.Context) error {
 	return o.writeJobsTables()
 }
 
+// prepareDrivers makes the paths absolute, describes the machine, and creates a folder for drivers, which the caller must remove.
+func (o *options) prepareDrivers() (m machine.Machine, dir string, err error) {
+	for _, path := range []*string{&o.spillway, &o.tools, &o.servers, &o.out, &o.source} {
+		if *path, err = filepath.Abs(*path); err != nil {
+			return m, "", err
+		}
+	}
+	if err := os.MkdirAll(o.out, 0o750); err != nil {
+		return m, "", err
+	}
+	if m, err = machine.Describe(o.out, o.commit, time.Now()); err != nil {
+		return m, "", err
+	}
+	dir, err = os.MkdirTemp(o.out, "drivers-")
+	return m, dir, err
+}
+
 func (o *options) measureJobs(ctx context.Context) (*page.Page, error) {
 	systems, err := choose(o.peers, jobqueues.Systems(), func(s *jobqueues.System) string { return s.Name }, func(*jobqueues.System) bool { return false })
 	if err != nil {
 		return nil, err
 	}
-	for _, path := range []*string{&o.spillway, &o.tools, &o.servers, &o.out, &o.source} {
-		if *path, err = filepath.Abs(*path); err != nil {
-			return nil, err
-		}
-	}
-	if err := os.MkdirAll(o.out, 0o750); err != nil {
-		return nil, err
-	}
-	m, err := machine.Describe(o.out, o.commit, time.Now())
-	if err != nil {
-		return nil, err
-	}
-	dir, err := os.MkdirTemp(o.out, "drivers-")
+	m, dir, err := o.prepareDrivers()
 	if err != nil {
 		return nil, err
 	}
@@ -101,11 +106,7 @@ func (o *options) runJobQueue(ctx context.Context, drivers *jobqueues.Drivers, s
 	for i := range runs {
 		r := &runs[i]
 		r.Round = round
-		if r.Workload == jobqueues.Latency {
-			line += fmt.Sprintf("  %s %.1f ms", r.Workload, 1000*r.End.P50)
-		} else {
-			line += fmt.Sprintf("  %s %.0f/s", r.Workload, r.Out)
-		}
+		line += fmt.Sprintf("  %s %.0f/s", r.Workload, r.Out)
 	}
 	_, _ = fmt.Fprintln(o.stdout, line)
 	return runs, os.RemoveAll(dir)

@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/jobqueues"
 )
 
-// TestSmokeJobs runs every job queue briefly. The command itself type-checks the TypeScript drivers, and fails if a job is lost.
+// TestSmokeJobs runs every job queue briefly. The command itself type-checks the TypeScript drivers, and fails if a job is lost or a result is wrong.
 func TestSmokeJobs(t *testing.T) {
 	args := []string{
 		"jobs", "--source", "../../..", "--spillway", buildSpillway(t), "--tools", "../../../.tools/peers", "--servers", "../../../.tools/servers",
@@ -22,7 +22,11 @@ func TestSmokeJobs(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range jobqueues.Systems() {
-		row := `\| ` + regexp.QuoteMeta(s.Title) + ` \| (yes|no)( \| [1-9][,\d]*){4} \| [.\d]+ m?s \|`
+		figures := "{6}"
+		if s.Floor {
+			figures = ""
+		}
+		row := `\| ` + regexp.QuoteMeta(s.Title) + ` \| (yes|no)( \| [1-9][,\d]*)` + figures + ` \|`
 		if !regexp.MustCompile(row).MatchString(out.String()) {
 			t.Errorf("no row has the figures of %s:\n%s", s.Name, &out)
 		}
@@ -30,14 +34,14 @@ func TestSmokeJobs(t *testing.T) {
 }
 
 func TestJobDriversLint(t *testing.T) {
-	const drivers, python = "bench/internal/jobqueues/drivers", ".tools/clients/python/bin/"
-	const ruffFlags = " --no-cache --config sdk/python/pyproject.toml " + drivers
+	const drivers, callers, python = "bench/internal/jobqueues/drivers", " bench/internal/jobfeatures/drivers", ".tools/clients/python/bin/"
+	const ruffFlags = " --no-cache --config sdk/python/pyproject.toml " + drivers + callers
 	mypy := python + "mypy --strict --cache-dir " + t.TempDir() + " " + drivers
 	for _, command := range []string{
-		".tools/clients/typescript/node_modules/.bin/oxlint --deny correctness --deny suspicious " + drivers,
+		".tools/clients/typescript/node_modules/.bin/oxlint --deny correctness --deny suspicious " + drivers + callers,
 		python + "ruff check" + ruffFlags,
 		python + "ruff format --diff" + ruffFlags,
-		"MYPYPATH=sdk/python/src " + mypy + "/with_spillway.py",
+		"MYPYPATH=sdk/python/src " + mypy + "/with_spillway.py " + drivers + "/with_floor.py" + callers,
 		mypy + "/with_celery.py --python-executable .tools/peers/celery/bin/python",
 	} {
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", command) // #nosec G204 -- the commands above

@@ -2,11 +2,7 @@ package jobqueues
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
-	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
@@ -14,15 +10,15 @@ import (
 )
 
 // A driver gets its settings in WORKER_SETTINGS, and its role as an argument. As "send", it reads a load from each line of its
-// input, applies it, and prints a report. As "work", it handles jobs until it is killed, and appends a line to the journal for each
-// success. All times are seconds on the machine's monotonic clock.
+// input, applies it, and prints a report. As "work", it handles jobs until it is killed. It returns the result of an awaited job,
+// and appends a line to the journal for each other success. All times are in seconds.
 type (
-	// load makes each caller send batches one after another, at most one in each interval. A load without callers only gets a report.
+	// load makes each caller send one job after another, and at least one. A load without callers only gets a report.
 	load struct {
-		Callers  int     `json:"callers"`
-		Batch    int     `json:"batch"`
-		Seconds  float64 `json:"seconds"`
-		Interval float64 `json:"interval"`
+		Callers int     `json:"callers"`
+		Seconds float64 `json:"seconds"`
+		// Awaited makes each call wait for its job's result, and check it.
+		Awaited bool `json:"awaited"`
 	}
 	report struct {
 		// Calls are in the order in which they ended.
@@ -31,17 +27,17 @@ type (
 		Unfinished int    `json:"unfinished"`
 		Version    string `json:"version"`
 	}
-	// call is a successful send. Jobs are numbered from 0, and First is the number of its first one.
+	// call is a successful send or round trip. Its times count from the start of the load.
 	call struct {
-		First int     `json:"first"`
 		Begin float64 `json:"begin"`
 		End   float64 `json:"end"`
+		// Lost means that the result was found after a timeout, and its notification never came.
+		Lost bool `json:"lost"`
 	}
-	// handled is a line of the journal.
+	// handled is a line of the journal. The jobs that are not awaited are numbered from 0.
 	handled struct {
-		ID    int     `json:"id"`
-		Begin float64 `json:"begin"`
-		End   float64 `json:"end"`
+		ID  int     `json:"id"`
+		End float64 `json:"end"`
 	}
 )
 
@@ -77,48 +73,4 @@ func (d *Drivers) program(file string) sdkworker.Worker {
 		w.Args[0] = d.celery
 	}
 	return w
-}
-
-// driver is a running driver.
-type driver struct {
-	cmd    *exec.Cmd
-	input  io.Writer
-	output io.Reader
-}
-
-// startDriver starts a program in a role, with its errors in a log in dir.
-func startDriver(ctx context.Context, program sdkworker.Worker, settings map[string]any, role, dir string) (*driver, error) {
-	cmd, err := program.Command(ctx, settings, role)
-	if err != nil {
-		return nil, err
-	}
-	log, err := os.Create(filepath.Join(dir, role+".log"))
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = log.Close() }()
-	cmd.Stderr = log
-	d := &driver{cmd: cmd}
-	if d.input, err = cmd.StdinPipe(); err != nil {
-		return nil, err
-	}
-	if d.output, err = cmd.StdoutPipe(); err != nil {
-		return nil, err
-	}
-	return d, cmd.Start()
-}
-
-func (d *driver) apply(l load) (r report, err error) {
-	if err = json.NewEncoder(d.input).Encode(l); err == nil {
-		err = json.NewDecoder(d.output).Decode(&r)
-	}
-	if err != nil {
-		return r, fmt.Errorf("the sender has failed: %w", err)
-	}
-	return r, nil
-}
-
-func (d *driver) stop() {
-	_ = d.cmd.Process.Kill()
-	_ = d.cmd.Wait()
 }

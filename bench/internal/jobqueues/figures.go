@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/spillway-mq/spillway/bench/internal/result"
-	"github.com/spillway-mq/spillway/bench/internal/workload"
 )
 
 // readJournal returns the successes in the order in which they ended. It fails unless each of the sent jobs has one.
@@ -30,19 +28,23 @@ func readJournal(path string, sent int) ([]handled, error) {
 	return journal, nil
 }
 
-// afterWarmUp drops the calls that ended in the first seconds, but keeps the last call.
-func afterWarmUp(calls []call, seconds float64) []call {
-	for i := range calls {
-		if calls[i].End >= calls[0].Begin+seconds || i == len(calls)-1 {
-			return calls[i:]
-		}
+// callRate divides the callers by the mean time of the calls that ended between the warm-up and the end of the load, or else of the last
+// call. It leaves out the calls with a lost notification, so that their timeouts do not count against a system.
+func callRate(calls []call, l load, warmUp float64) result.Run {
+	notified := slices.DeleteFunc(slices.Clone(calls), func(c call) bool { return c.Lost })
+	measured := slices.DeleteFunc(slices.Clone(notified), func(c call) bool { return c.End < warmUp || c.End > l.Seconds })
+	if len(measured) == 0 {
+		measured = notified[max(len(notified)-1, 0):]
 	}
-	return nil
-}
-
-func sendRate(calls []call, batch int) result.Run {
-	seconds, jobs := calls[len(calls)-1].End-calls[0].Begin, len(calls)*batch
-	return result.Run{Duration: seconds, Sent: int64(jobs), Out: float64(jobs) / seconds}
+	var busy float64
+	for _, c := range measured {
+		busy += c.End - c.Begin
+	}
+	r := result.Run{Duration: l.Seconds - warmUp, Sent: int64(len(calls)), Unnotified: int64(len(calls) - len(notified))}
+	if busy > 0 {
+		r.Out = float64(l.Callers*len(measured)) / busy
+	}
+	return r
 }
 
 // drainRate leaves out the first quarter of the jobs as a warm-up, and the last twentieth, which includes the wait for the last retries.
@@ -50,21 +52,6 @@ func drainRate(journal []handled, sent int) result.Run {
 	first, last := len(journal)/4, len(journal)*19/20
 	seconds := journal[last].End - journal[first].End
 	return result.Run{Duration: seconds, Sent: int64(sent), Twice: int64(len(journal) - sent), Out: float64(last-first) / seconds}
-}
-
-// latency measures from the start of a send to the start of its handler, for the jobs that do not fail.
-func latency(calls []call, journal []handled) result.Run {
-	began := map[int]float64{}
-	for _, h := range slices.Backward(journal) {
-		began[h.ID] = h.Begin
-	}
-	var samples []time.Duration
-	for _, c := range calls {
-		if c.First%failEvery != 0 {
-			samples = append(samples, time.Duration((began[c.First]-c.Begin)*float64(time.Second)))
-		}
-	}
-	return result.Run{Duration: calls[len(calls)-1].End - calls[0].Begin, Sent: int64(len(samples)), End: workload.Percentiles(samples)}
 }
 
 // Medians aggregates the runs of all rounds. Each ratio is the baseline's figure divided by the system's.

@@ -27,9 +27,10 @@ func TestJournalMustHaveEveryJob(t *testing.T) {
 }
 
 func TestRatesLeaveOutTheWarmUp(t *testing.T) {
-	calls := []call{{0, 0, 1.5}, {10, 1.5, 2}, {20, 2, 2.5}, {30, 2.5, 3}}
-	if got := sendRate(afterWarmUp(calls, 2), 10).Out; got != 20 {
-		t.Errorf("the send rate is %g, want 20", got)
+	// The last call ends after the load, when it no longer competes with the other caller.
+	calls := []call{{Begin: 0, End: 1.5}, {Begin: 1.5, End: 2}, {Begin: 2, End: 2.5}, {Begin: 2.95, End: 3.05}}
+	if got := callRate(calls, load{Callers: 2, Seconds: 3}, 2).Out; got != 4 {
+		t.Errorf("the rate of the calls is %g, want 4", got)
 	}
 	// The first jobs are slow, and the last one waits for its retry.
 	journal := make([]handled, 100)
@@ -42,10 +43,10 @@ func TestRatesLeaveOutTheWarmUp(t *testing.T) {
 	}
 }
 
-func TestLatencyLeavesOutFailingJobs(t *testing.T) {
-	got := latency([]call{{99, 1, 2}, {100, 2, 3}}, []handled{{99, 1.25, 5}, {100, 9, 10}, {99, 20, 21}}).End
-	if got.Max != 0.25 {
-		t.Errorf("the longest latency is %g, want 0.25", got.Max)
+func TestLostNotificationsAreCountedApart(t *testing.T) {
+	calls := []call{{Begin: 0, End: 0.25}, {Begin: 0.25, End: 2, Lost: true}, {Begin: 2, End: 2.25}}
+	if got := callRate(calls, load{Callers: 1, Seconds: 3}, 0); got.Out != 4 || got.Unnotified != 1 || got.Sent != 3 {
+		t.Errorf("the rate is %g, and %d of %d are lost, want 4, and 1 of 3", got.Out, got.Unnotified, got.Sent)
 	}
 }
 

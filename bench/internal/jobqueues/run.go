@@ -8,17 +8,19 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spillway-mq/spillway/bench/internal/driver"
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 	"github.com/spillway-mq/spillway/bench/internal/result"
 )
 
 // The names of the workloads.
 const (
-	Drain       = "drain"
-	OneCaller   = "one-caller"
-	ManyCallers = "many-callers"
-	Batches     = "batches"
-	Latency     = "latency"
+	RoundTrip    = "round-trip"
+	RoundTrip32  = "round-trip-32"
+	RoundTrip200 = "round-trip-200"
+	Drain        = "drain"
+	OneCaller    = "one-caller"
+	ManyCallers  = "many-callers"
 )
 
 const (
@@ -30,7 +32,7 @@ const (
 	// runTimeout ends a run that hangs.
 	runTimeout = 3 * time.Minute
 	// pollInterval is long because counting the backlog puts load on the system under test.
-	pollInterval = 500 * time.Millisecond
+	pollInterval = 250 * time.Millisecond
 )
 
 // phase is a load whose first seconds are a warm-up.
@@ -45,10 +47,9 @@ type run struct {
 	system   *System
 	scale    float64
 	journal  string
-	start    func(role string) (*driver, error)
-	sender   *driver
+	start    func(role string) (*driver.Driver, error)
+	sender   *driver.Driver
 	version  string
-	sent     int
 	measured []result.Run
 }
 
@@ -71,13 +72,13 @@ func Run(ctx context.Context, drivers *Drivers, system *System, o peer.StartOpti
 		"url": s.url, "journal": r.journal, "padding": paddingBytes, "concurrency": concurrency, "work": workSeconds,
 		"fail_every": failEvery, "acks_late": system.acksLate,
 	}
-	r.start = func(role string) (*driver, error) {
-		return startDriver(ctx, drivers.program(system.driver), settings, role, o.Dir)
+	r.start = func(role string) (*driver.Driver, error) {
+		return driver.Start(ctx, drivers.program(system.driver), settings, filepath.Join(o.Dir, role+".log"), role)
 	}
 	if r.sender, err = r.start("send"); err != nil {
 		return nil, err
 	}
-	defer r.sender.stop()
+	defer r.sender.Stop()
 	if err := r.measure(ctx); err != nil {
 		return nil, err
 	}
@@ -85,93 +86,102 @@ func Run(ctx context.Context, drivers *Drivers, system *System, o peer.StartOpti
 }
 
 func (r *run) measure(ctx context.Context) error {
-	// Node.js needs some thousand calls to compile a send, so the first warm-up is the longest.
-	if err := r.measureSends(phase{OneCaller, load{Callers: 1, Batch: 1, Seconds: 7}, 4}, 0); err != nil {
-		return err
+	// The round trips come first, so that they find empty tables. They also warm up the sender: Node.js needs some thousand calls to compile a send.
+	if r.system.Floor {
+		return r.measureRoundTrips(ctx, phase{RoundTrip, load{1, 3.5, true}, 2})
 	}
-	if err := r.measureSends(phase{ManyCallers, load{Callers: 32, Batch: 1, Seconds: 3}, 1}, 0); err != nil {
-		return err
-	}
-	if err := r.measureWorker(ctx); err != nil {
-		return err
-	}
-	// Handling the batches would take minutes, so they are only counted.
-	return r.measureSends(phase{Batches, load{Callers: 1, Batch: 500, Seconds: 3}, 1}, r.sent)
-}
-
-// send applies the load of a phase, and returns the calls after its warm-up.
-func (r *run) send(p phase) (report, error) {
-	p.Seconds *= r.scale
-	rep, err := r.sender.apply(p.load)
-	r.version = rep.Version
-	r.sent += len(rep.Calls) * p.Batch
-	rep.Calls = afterWarmUp(rep.Calls, p.warmUp*r.scale)
-	if err == nil && len(rep.Calls) == 0 {
-		err = fmt.Errorf("no call of %s has succeeded", p.workload)
-	}
-	return rep, err
-}
-
-// measureSends measures a phase without a worker. finished is the number of jobs that have left the queue before.
-func (r *run) measureSends(p phase, finished int) error {
-	rep, err := r.send(p)
+	err := r.measureRoundTrips(ctx,
+		phase{RoundTrip200, load{200, 4, true}, 2}, phase{RoundTrip32, load{32, 2.5, true}, 0.5}, phase{RoundTrip, load{1, 2, true}, 0.5})
 	if err != nil {
 		return err
 	}
-	if rep.Unfinished != r.sent-finished {
-		return fmt.Errorf("after %s, the queue has %d jobs, want %d", p.workload, rep.Unfinished, r.sent-finished)
+	sent := 0
+	for _, p := range []phase{{OneCaller, load{1, 1.5, false}, 0.5}, {ManyCallers, load{32, 1.5, false}, 0.5}} {
+		rep, err := r.measureCalls(p)
+		if err != nil {
+			return err
+		}
+		sent += len(rep.Calls)
+		if rep.Unfinished != sent {
+			return fmt.Errorf("after %s, the queue has %d jobs, want %d", p.workload, rep.Unfinished, sent)
+		}
 	}
-	r.record(sendRate(rep.Calls, p.Batch), p.workload)
-	return nil
+	return r.measureDrain(ctx, sent)
 }
 
-// measureWorker drains the jobs that have been sent, and then measures the latency of the same worker, which is warm by then.
-func (r *run) measureWorker(ctx context.Context) error {
+func (r *run) apply(l load) (rep report, err error) {
+	err = r.sender.Call(l, &rep)
+	return rep, err
+}
+
+func (r *run) measureCalls(p phase) (report, error) {
+	p.Seconds *= r.scale
+	rep, err := r.apply(p.load)
+	if err != nil {
+		return rep, err
+	}
+	r.version = rep.Version
+	r.record(callRate(rep.Calls, p.load, p.warmUp*r.scale), p.workload)
+	return rep, nil
+}
+
+func (r *run) measureRoundTrips(ctx context.Context, phases ...phase) error {
+	// The first report shows that the queue exists, and the first round trip that the worker runs.
+	if _, err := r.apply(load{}); err != nil {
+		return err
+	}
 	worker, err := r.start("work")
 	if err != nil {
 		return err
 	}
-	defer worker.stop()
-	backlog, err := r.awaitHandled(ctx)
+	defer worker.Stop()
+	if _, err := r.apply(load{Callers: 1, Awaited: true}); err != nil {
+		return err
+	}
+	for _, p := range phases {
+		if _, err := r.measureCalls(p); err != nil {
+			return err
+		}
+	}
+	return r.awaitFinished(ctx)
+}
+
+func (r *run) measureDrain(ctx context.Context, sent int) error {
+	worker, err := r.start("work")
 	if err != nil {
 		return err
 	}
-	r.record(drainRate(backlog, r.sent), Drain)
-	rep, err := r.send(phase{Latency, load{Callers: 1, Batch: 1, Seconds: 3, Interval: 0.02}, 0.5})
+	defer worker.Stop()
+	if err := r.awaitFinished(ctx); err != nil {
+		return err
+	}
+	journal, err := readJournal(r.journal, sent)
 	if err != nil {
 		return err
 	}
-	all, err := r.awaitHandled(ctx)
-	if err != nil {
-		return err
-	}
-	r.record(latency(rep.Calls, all), Latency)
+	r.record(drainRate(journal, sent), Drain)
 	return nil
 }
 
-// awaitHandled waits until the system has no unfinished job, and returns the journal, which must then have every job.
-func (r *run) awaitHandled(ctx context.Context) ([]handled, error) {
-	for size := int64(-1); ; {
+// awaitFinished waits until the system has no unfinished job.
+func (r *run) awaitFinished(ctx context.Context) error {
+	for size := int64(0); ; {
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("wait for the worker: %w", ctx.Err())
+			return fmt.Errorf("wait for the worker: %w", ctx.Err())
 		case <-time.After(pollInterval):
 		}
-		// The system is asked only once the journal has stopped growing, so that the question does not slow the worker.
+		// The system is asked only while the journal does not grow, so that the question does not slow the worker.
 		info, err := os.Stat(r.journal)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		if info.Size() != size || size == 0 {
+		if info.Size() != size {
 			size = info.Size()
 			continue
 		}
-		rep, err := r.sender.apply(load{})
-		if err != nil {
-			return nil, err
-		}
-		if rep.Unfinished == 0 {
-			return readJournal(r.journal, r.sent)
+		if rep, err := r.apply(load{}); err != nil || rep.Unfinished == 0 {
+			return err
 		}
 	}
 }

@@ -26,6 +26,8 @@ type System struct {
 	// Synced is set if a send waits for the disk. Durability says what a crash can lose.
 	Synced               bool
 	Durability, Settings string
+	// Floor marks a program that is no queue, and measures only the round trip of one caller.
+	Floor bool
 
 	// driver is a file in the folder drivers.
 	driver   string
@@ -39,7 +41,7 @@ type server struct {
 	stop func()
 }
 
-// Systems returns all systems. Each baseline precedes the systems that are compared with it.
+// Systems returns all systems. Those that are compared are close together.
 func Systems() []System {
 	const (
 		typescript, python = "spillway-typescript", "spillway-python"
@@ -48,28 +50,36 @@ func Systems() []System {
 	return []System{
 		{
 			Name: typescript, Title: "Spillway, TypeScript, on PostgreSQL", Synced: true, Durability: nothingLost,
-			Settings: "`serve --postgres`; one shared `Producer`; a `Consumer` with concurrency 100",
+			Settings: "`serve --postgres`; a job queue with default settings; a worker with concurrency 100",
 			driver:   "with_spillway.ts", start: startSpillway("spillway-postgres"),
 		},
 		{
 			Name: "bullmq", Title: "BullMQ on PostgreSQL", Base: typescript, Synced: true, Durability: nothingLost,
-			Settings: "`removeOnComplete`; `addBulk` for batches; a `Worker` with concurrency 100 and 32 connections",
+			Settings: "`waitUntilFinished` with one `QueueEvents`; `removeOnComplete` unless a job is awaited; a `Worker` with concurrency 100 and 32 connections",
 			driver:   "with_bullmq.ts", start: startPostgres,
 		},
 		{
+			Name: "floor-typescript", Title: "Floor: TypeScript, on PostgreSQL", Base: typescript, Synced: true, Floor: true,
+			driver: "with_floor.ts", start: startFloorOnPostgres,
+		},
+		{
+			Name: "floor-python", Title: "Floor: Python, one file", Base: python, Synced: true, Floor: true,
+			driver: "with_floor.py", start: startFloorOnFile,
+		},
+		{
 			Name: python, Title: "Spillway, Python, embedded storage", Synced: true, Durability: nothingLost,
-			Settings: "`serve`; one shared `Producer`; a `Consumer` with 100 threads",
+			Settings: "`serve`; a job queue with default settings; a worker with 100 threads",
 			driver:   "with_spillway.py", start: startSpillway("spillway"),
 		},
 		{
 			Name: "celery-sync", Title: "Celery on Redis, `appendfsync always`", Base: python, Synced: true, Durability: nothingLost,
-			Settings: "`appendonly yes`; `acks_late`; a worker with 100 threads",
+			Settings: "`appendonly yes`; `acks_late`; `get` with the Redis result backend; a worker with 100 threads",
 			driver:   "with_celery.py", acksLate: true, start: startRedis("--appendonly", "yes", "--appendfsync", "always"),
 		},
 		{
 			Name: "celery", Title: "Celery on Redis, default", Base: python,
 			Durability: "the sends since Redis's last snapshot (1 to 60 minutes), and the jobs that a worker was running",
-			Settings:   "a worker with 100 threads",
+			Settings:   "`get` with the Redis result backend; a worker with 100 threads",
 			driver:     "with_celery.py", start: startRedis(),
 		},
 	}

@@ -3,6 +3,7 @@ package page
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spillway-mq/spillway/bench/internal/jobqueues"
 	"github.com/spillway-mq/spillway/bench/internal/peer"
@@ -10,40 +11,48 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/doctable"
 )
 
-// jobColumns returns a column for each workload of the job queues.
-func jobColumns(rate, latency func(*result.Row) string) []column {
+// jobColumns returns a column for each workload of the job queues. The README has only the first five.
+func jobColumns(figure func(*result.Row) string) []column {
 	return []column{
-		{"Jobs of 10 ms", jobqueues.Drain, rate},
-		{"Sends, one caller", jobqueues.OneCaller, rate},
-		{"Sends, 32 callers", jobqueues.ManyCallers, rate},
-		{"Sends, 500 at once", jobqueues.Batches, rate},
-		{"p50 latency", jobqueues.Latency, latency},
+		{"Round trips, one caller", jobqueues.RoundTrip, figure},
+		{"32 callers", jobqueues.RoundTrip32, figure},
+		{"200 callers", jobqueues.RoundTrip200, figure},
+		{"Draining a backlog", jobqueues.Drain, figure},
+		{"Sends, one caller", jobqueues.OneCaller, figure},
+		{"Sends, 32 callers", jobqueues.ManyCallers, figure},
 	}
 }
 
-// jobTable returns a table with a row for each job queue that has results. Spillway's own rows are optional.
-func (p *Page) jobTable(title string, withSpillway bool, columns []column) string {
+// jobTable returns a table of the systems that include accepts. It leaves out the systems and columns without results.
+func (p *Page) jobTable(title string, include func(*jobqueues.System) bool, columns []column) string {
 	var peers []peer.Peer
 	for _, s := range jobqueues.Systems() {
-		if (withSpillway || s.Base != "") && p.row(jobqueues.Drain, s.Name) != nil {
+		if include(&s) && slices.ContainsFunc(p.Rows, func(r result.Row) bool { return r.Peer == s.Name }) {
 			peers = append(peers, peer.Peer{Name: s.Name, Title: s.Title, Synced: s.Synced})
 		}
+	}
+	columns = slices.DeleteFunc(columns, func(c column) bool {
+		return !slices.ContainsFunc(p.Rows, func(r result.Row) bool { return r.Workload == c.workload })
+	})
+	if len(columns) == 0 {
+		return ""
 	}
 	return doctable.Render(p.byPeer(title, "Waits for the disk", peers, columns))
 }
 
+func isQueue(s *jobqueues.System) bool    { return !s.Floor }
+func isCompared(s *jobqueues.System) bool { return s.Base != "" }
+func isRival(s *jobqueues.System) bool    { return isQueue(s) && isCompared(s) }
+
 // JobsHeadline returns the README's table: how many times faster Spillway is than each job queue. A loss is in bold.
 func (p *Page) JobsHeadline() string {
-	return p.jobTable("The SDK for the same language is this many times faster than", false, jobColumns(
-		func(r *result.Row) string { return speedup(r.RatioOut.Median) },
-		func(r *result.Row) string { return speedup(1 / r.RatioEndP50.Median) }))
+	columns := jobColumns(func(r *result.Row) string { return speedup(r.RatioOut.Median) })
+	return p.jobTable("The SDK for the same language is this many times faster than", isRival, columns[:5])
 }
 
-// JobsSummary returns a table with each job queue's own rates and latency.
+// JobsSummary returns a table with each job queue's own rates.
 func (p *Page) JobsSummary() string {
-	return p.jobTable("System", true, jobColumns(
-		func(r *result.Row) string { return whole(r.Out.Median) + "/s" },
-		func(r *result.Row) string { return duration(r.EndP50.Median) }))
+	return p.jobTable("System", isQueue, jobColumns(func(r *result.Row) string { return whole(r.Out.Median) + "/s" }))
 }
 
 // JobsResults returns a description of the machine and of the job queues, and their figures and ratios with ranges.
@@ -57,12 +66,13 @@ func (p *Page) JobsResults() string {
 	if !slices.ContainsFunc(p.Rows, func(r result.Row) bool { return r.Twice.Most > 0 }) {
 		deleteColumn(systems, "Jobs handled twice")
 	}
-	figures := p.jobTable("Jobs a second, and latency", true, jobColumns(
-		func(r *result.Row) string { return spread(r.Out, whole) },
-		func(r *result.Row) string { return spread(r.EndP50, duration) }))
 	ratio := func(v float64) string { return fmt.Sprintf("%.2f", v) }
-	ratios := p.jobTable("Spillway's figure divided by that of", false, jobColumns(
-		func(r *result.Row) string { return spread(r.RatioOut, ratio) },
-		func(r *result.Row) string { return spread(r.RatioEndP50, ratio) }))
-	return p.MachineLine() + "\n" + doctable.Render(systems) + "\n" + figures + "\n" + ratios
+	percent := func(v float64) string { return fmt.Sprintf("%.1f%%", 100*v) }
+	tables := []string{
+		p.MachineLine(), doctable.Render(systems),
+		p.jobTable("Jobs a second", func(*jobqueues.System) bool { return true }, jobColumns(func(r *result.Row) string { return spread(r.Out, whole) })),
+		p.jobTable("Spillway's figure divided by that of", isCompared, jobColumns(func(r *result.Row) string { return spread(r.RatioOut, ratio) })),
+		p.jobTable("Lost notifications", isRival, jobColumns(func(r *result.Row) string { return spread(r.Unnotified, percent) })[:3]),
+	}
+	return strings.TrimRight(strings.Join(tables, "\n"), "\n") + "\n"
 }

@@ -25,6 +25,8 @@ type Row struct {
 	Sent  Spread `json:"sent,omitzero"`
 	Twice Spread `json:"twice,omitzero"`
 	Out   Spread `json:"out,omitzero"`
+	// Unnotified is a share of Sent.
+	Unnotified Spread `json:"unnotified,omitzero"`
 	// The latency percentiles are in seconds.
 	CallP50 Spread `json:"call_p50,omitzero"`
 	CallP99 Spread `json:"call_p99,omitzero"`
@@ -159,6 +161,7 @@ func row(runs []*Run, base func(*Run) *Run) Row {
 	perMillion := func(v float64, r *Run) float64 { return v / max(float64(r.Sent), 1) * 1e6 }
 	row.Sent = of(func(r *Run) float64 { return float64(r.Sent) })
 	row.Twice = of(func(r *Run) float64 { return float64(r.Twice) })
+	row.Unnotified = of(func(r *Run) float64 { return float64(r.Unnotified) / max(float64(r.Sent), 1) })
 	row.Out = of((*Run).out)
 	row.Duration = of(func(r *Run) float64 { return r.Duration })
 	row.WarmUp = of(func(r *Run) float64 { return r.WarmUp })

@@ -60,6 +60,8 @@ type Run struct {
 	Missing int64 `json:"missing,omitempty"`
 	Twice   int64 `json:"twice,omitempty"`
 	Corrupt int64 `json:"corrupt,omitempty"`
+	// Unnotified counts the callers that found a result only after a timeout.
+	Unnotified int64 `json:"unnotified,omitempty"`
 
 	// In is the send rate in messages per second. Out is the receive rate, measured from the first send
 	// to the last acknowledged receive.

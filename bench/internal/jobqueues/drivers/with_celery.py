@@ -4,16 +4,33 @@ import sys
 from importlib.metadata import version
 
 from celery import Celery, Task
-from driver import Job, handle, serve, settings
+from celery.exceptions import TimeoutError as WaitTimeoutError
+from driver import Job, Sender, handle, serve, settings
 from redis import Redis
 
-app = Celery("with_celery", broker=settings["url"])
-app.conf.update(task_ignore_result=True, task_acks_late=settings["acks_late"], broker_pool_limit=32)
+app = Celery("with_celery", broker=settings["url"], backend=settings["url"])
+app.conf.update(task_acks_late=settings["acks_late"], broker_pool_limit=200)
 
 
-@app.task(name="job", bind=True, autoretry_for=(RuntimeError,), default_retry_delay=1)
+@app.task(name="job", bind=True, ignore_result=True, autoretry_for=(RuntimeError,), default_retry_delay=1)
 def run_job(task: Task[[Job], None], job: Job) -> None:
     handle(job, task.request.retries == 0)
+
+
+@app.task(name="awaited")
+def run_awaited(job: Job) -> object:
+    return handle(job, True)
+
+
+def round_trip(job: Job) -> tuple[object, bool]:
+    # The Redis backend subscribes to the result before it sends the task, so `get` does not poll.
+    pending = run_awaited.delay(job)
+    while True:
+        try:
+            return pending.get(timeout=5), False
+        except WaitTimeoutError:
+            if pending.ready():
+                return pending.get(), True
 
 
 def work() -> None:
@@ -25,19 +42,14 @@ def work() -> None:
 def produce() -> None:
     redis = Redis.from_url(settings["url"])
 
-    def send(jobs: list[Job]) -> None:
-        # Celery has no call that sends several tasks at once. Like its `group`, this sends them over one connection.
-        with app.producer_or_acquire() as producer:
-            for job in jobs:
-                run_job.apply_async((job,), producer=producer)
-
     def unfinished() -> int:
         counts = redis.pipeline()
         counts.llen("celery")
         counts.hlen("unacked")
         return sum(counts.execute())
 
-    serve(send, unfinished, f"Celery {version('celery')}", f"Redis {redis.info()['redis_version']}")
+    sender = Sender(run_job.delay, round_trip, unfinished)
+    serve(sender, f"Celery {version('celery')}", f"Redis {redis.info()['redis_version']}")
 
 
 if __name__ == "__main__":

@@ -1,36 +1,29 @@
-"""Drives Spillway through the Python SDK, with threads."""
+"""Drives a job queue of Spillway through the Python SDK, with threads."""
 
 import sys
 
-from driver import Job, handle, serve, settings
+from driver import Job, Sender, handle, serve, settings
 
-from spillway import Client, Consumer, Message, Producer
+from spillway import Client, Message
 
-client = Client(settings["url"])
-
-
-def work() -> None:
-    def handler(message: Message) -> None:
-        handle(message.json(), message.attempt == 1)
-
-    Consumer(client, "jobs", "worker", handler, concurrency=settings["concurrency"]).run()
+queue = Client(settings["url"]).job_queue("jobs")
 
 
-def produce() -> None:
-    client.create_topic("jobs")
-    client.create_subscription("jobs", "worker")
-    producer = Producer(client, "jobs")
-
-    def send(jobs: list[Job]) -> None:
-        for future in [producer.send_json(job) for job in jobs]:
-            future.result()
-
-    def unfinished() -> int:
-        status = client.get_subscription("jobs", "worker")["status"]
-        return status["ready"] + status["in_flight"] + status["delayed"]
-
-    serve(send, unfinished)
+def handler(message: Message) -> object:
+    return handle(message.json(), message.attempt == 1)
 
 
-if __name__ == "__main__":
-    {"work": work, "send": produce}[sys.argv[1]]()
+def round_trip(job: Job) -> tuple[object, bool]:
+    result = queue.submit(job).result()
+    return result and result.json(), False
+
+
+def unfinished() -> int:
+    status = queue.status()
+    return status["waiting"] + status["running"]
+
+
+if sys.argv[1] == "work":
+    queue.worker(handler, concurrency=settings["concurrency"]).run()
+else:
+    serve(Sender(queue.submit, round_trip, unfinished))

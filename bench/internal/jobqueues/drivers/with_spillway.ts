@@ -1,22 +1,22 @@
-// Drives Spillway through the TypeScript SDK.
-import { Client, Consumer, type Message, Producer } from "spillway-mq";
+// Drives a job queue of Spillway through the TypeScript SDK.
+import { Client } from "spillway-mq";
 import { handle, isWorker, type Job, serve, settings } from "./driver.js";
 
-const client = new Client(settings.url);
-const handler = (message: Message<Job>): Promise<void> => handle(message.json(), message.attempt === 1);
+const queue = await new Client(settings.url).jobQueue<Job>("jobs");
 
 if (isWorker) {
-  await new Consumer(client, "jobs", "worker", { handler, concurrency: settings.concurrency }).run();
+  await queue.worker((message) => handle(message.json(), message.attempt === 1), { concurrency: settings.concurrency }).run();
 } else {
-  await client.createTopic("jobs");
-  await client.createSubscription("jobs", "worker");
-  const producer = new Producer<Job>(client, "jobs");
   await serve({
     version: `Node.js ${process.versions.node}`,
-    send: (jobs) => Promise.all(jobs.map((job) => producer.sendJson(job))),
+    send: (job) => queue.submitJson(job),
+    async roundTrip(job) {
+      const submitted = await queue.submitJson(job);
+      return { result: (await submitted.result())?.json() };
+    },
     async unfinished() {
-      const { status } = await client.getSubscription("jobs", "worker");
-      return status.ready + status.in_flight + status.delayed;
+      const { waiting, running } = await queue.status();
+      return waiting + running;
     },
   });
 }
