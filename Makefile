@@ -406,7 +406,7 @@ test-packaging: ## run the container image (in a chroot if there is no engine) a
 	@go test -json -tags packaging -count=1 -timeout 30m $(TESTFLAGS) ./tests/external/packaging $(summarized)
 
 .PHONY: test-bench
-test-bench: need-node ## test the bench module, with a short run of Spillway, NATS, the queues on PostgreSQL, the job queues and the transfers
+test-bench: need-node ## test the bench module, with a short run of Spillway, NATS, the queues on PostgreSQL, the job queues, their features and the transfers
 	@tools/peers nats bullmq celery
 	@tools/clients
 	@tools/servers postgresql minio redis
@@ -585,12 +585,19 @@ bench-transfers: bench-build need-node ## move a large body with each SDK over a
 		--commit "$$(git describe --always --dirty --tags)" --cases '$(CASES)' --sdks '$(SDKS)' --size $(or $(SIZE),0) --pairs $(PAIRS)
 
 .PHONY: bench-jobs
-bench-jobs: bench-build need-node ## compare the SDKs with BullMQ and Celery (PAIRS, SCALE, PEERS), and write the tables; takes nine minutes
+bench-jobs: bench-build need-node ## compare the SDKs with BullMQ and Celery (PAIRS, SCALE, PEERS), and write the tables; takes six minutes
 	@tools/clients compat
 	@tools/peers bullmq celery
 	@tools/servers postgresql redis
 	@$(BIN)/bench jobs --source . --spillway $(BIN)/spillway --tools .tools/peers --servers .tools/servers --out $(BENCH_OUT)-jobs \
 		--docs docs/internals --commit "$$(git describe --always --dirty --tags)" --pairs $(PAIRS) --scale $(SCALE) --peers '$(PEERS)'
+
+.PHONY: bench-features
+bench-features: bench-build need-node ## time each feature of jobs through each interface (CASES, PAIRS, SCALE), and write the tables; takes three minutes
+	@tools/clients compat
+	@tools/servers postgresql
+	@$(BIN)/bench features --source . --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-features \
+		--docs docs/internals --commit "$$(git describe --always --dirty --tags)" --pairs $(PAIRS) --scale $(SCALE) --cases '$(CASES)'
 
 ##@ Release and deploy
 

@@ -10,6 +10,7 @@
 //	bench suite      measure the start, memory and reset of emulators, and write the table (docs/internals/bench/test-mode.md)
 //	bench transfers  move a large body with each SDK, and print the tables (docs/internals/bench/transfers.md)
 //	bench jobs       compare the SDKs with BullMQ and Celery, and write the tables (docs/internals/bench/jobs.md)
+//	bench features   time each feature of jobs through each interface, and write the tables (docs/internals/bench/job-features.md)
 //	bench list       list the peers and workloads
 //
 // With --series postgres, run and page cover the queues on PostgreSQL (docs/internals/bench/postgres.md), and with

@@ -22,6 +22,7 @@ var elsewhere = map[string]struct{ by, why string }{
 	"README.md: tools/peers":                {"make test-bench", "installs other systems"},
 	"postgres.md: make bench-postgres":      {"make test-bench", minutes},
 	"jobs.md: make bench-jobs":              {"make test-bench", minutes},
+	"job-features.md: make bench-features":  {"make test-bench", minutes},
 	"single.md: make bench-single":          {"make test-bench", minutes},
 	"steady.md: make bench-steady":          {"make test-bench", minutes},
 	"transfers.md: make bench-transfers":    {"make test-bench", minutes},

@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/spillway-mq/spillway/bench/internal/fleet"
+	"github.com/spillway-mq/spillway/bench/internal/jobfeatures"
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 	"github.com/spillway-mq/spillway/bench/internal/rounds"
 	"github.com/spillway-mq/spillway/bench/internal/systems"
@@ -64,14 +65,14 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.StringVar(&o.peer, "peer", "", "the peer of one run")
 	flags.StringVar(&o.workload, "workload", "", "the workload of one run")
 	flags.StringVar(&o.dir, "dir", "", "an empty `folder` for the data of one run")
-	flags.StringVar(&o.source, "source", "..", "steady, transfers, jobs: the `folder` of the repository, from which the accelerated server or the workers are built")
-	flags.StringVar(&o.cases, "cases", "", "steady, transfers: `names` of cases, with commas; the command's page in docs/internals/bench lists them")
+	flags.StringVar(&o.source, "source", "..", "steady, transfers, jobs, features: the `folder` of the repository, from which the accelerated server or the workers are built")
+	flags.StringVar(&o.cases, "cases", "", "steady, transfers, features: `names` of cases, with commas; the command's page in docs/internals/bench lists them")
 	addTransferFlags(flags, &o.transfers)
 	addFleetFlags(flags, &o.fleet)
 	addFanOutFlags(flags, &o.fanOut)
 	addSteadyFlags(flags, &o.steady)
 	if len(args) == 0 {
-		return errors.New("specify a command: run, page, fleet, fanout, results, steady, suite, transfers, jobs or list")
+		return errors.New("specify a command: run, page, fleet, fanout, results, steady, suite, transfers, jobs, features or list")
 	}
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
@@ -100,6 +101,10 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return o.runTransfers(ctx)
 	case "jobs":
 		return o.runJobs(ctx)
+	case "features":
+		return o.runFeatures(ctx)
+	case jobfeatures.CallerCommand:
+		return jobfeatures.ServeCaller(ctx, o.peer, o.spillway, os.Stdin, o.stdout)
 	case "one":
 		return o.runOne(ctx)
 	case spillway.FloorCommand, spillway.StoresFloorCommand:

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/bench/internal/jobfeatures"
 	"github.com/spillway-mq/spillway/bench/internal/machine"
 	"github.com/spillway-mq/spillway/bench/internal/result"
 	"github.com/spillway-mq/spillway/bench/internal/systems/spillway"
@@ -17,7 +19,7 @@ import (
 
 // TestMain lets the test binary act as bench when a plan re-executes it for a single run.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && (os.Args[1] == "one" || os.Args[1] == spillway.FloorCommand || os.Args[1] == spillway.StoresFloorCommand) {
+	if len(os.Args) > 1 && slices.Contains([]string{"one", jobfeatures.CallerCommand, spillway.FloorCommand, spillway.StoresFloorCommand}, os.Args[1]) {
 		if err := Run(context.Background(), os.Args[1:], os.Stdout, os.Stderr); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
