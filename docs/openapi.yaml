@@ -633,7 +633,7 @@ paths:
       parameters:
         - { name: topic, in: query, required: true, description: The job's topic., schema: { $ref: "#/components/schemas/Name" } }
         - { name: subscription, in: query, required: true, description: The subscription that runs the job., schema: { $ref: "#/components/schemas/Name" } }
-        - $ref: "#/components/parameters/JobWait"
+        - $ref: "#/components/parameters/LookupWait"
         - $ref: "#/components/parameters/BodyBytes"
       responses:
         "200":
@@ -642,6 +642,30 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/JobResult" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/results/wait:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: waitForResults
+      tags: [read]
+      summary: Wait for the results of many jobs.
+      description: |
+        Responds as soon as one of the jobs has ended, with what `getResult` returns for each job that has. The rights and errors are those of `getResult`.
+      parameters:
+        - { name: topic, in: query, required: true, description: The jobs' topic., schema: { $ref: "#/components/schemas/Name" } }
+        - { name: subscription, in: query, required: true, description: The subscription that runs the jobs., schema: { $ref: "#/components/schemas/Name" } }
+        - $ref: "#/components/parameters/JobIds"
+        - $ref: "#/components/parameters/LookupWait"
+        - $ref: "#/components/parameters/JobsWaited"
+        - $ref: "#/components/parameters/BodyBytes"
+      responses:
+        "200":
+          description: The jobs that have ended, if any.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobWait" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/job-queue:
     parameters:
@@ -719,7 +743,7 @@ paths:
         Responds like `getResult`, but without the result, which needs the right to read the result topic. It follows a redrive to the
         job's final outcome. Fails with `message_not_found` for an ID that cannot be known, and with `not_job_queue` for another topic.
       parameters:
-        - $ref: "#/components/parameters/JobWait"
+        - $ref: "#/components/parameters/LookupWait"
       responses:
         "200":
           description: The state of the job.
@@ -727,6 +751,27 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/JobResult" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/jobs/wait:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: waitForJobs
+      tags: [jobs]
+      summary: Wait for the end of many jobs.
+      description: |
+        Responds like `waitForResults`, but without the results. The rights and errors are those of `getJob`.
+      parameters:
+        - $ref: "#/components/parameters/JobIds"
+        - $ref: "#/components/parameters/LookupWait"
+        - $ref: "#/components/parameters/JobsWaited"
+      responses:
+        "200":
+          description: The jobs that have ended, if any.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobWait" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/jobs/{id}/cancel:
     parameters:
@@ -2197,7 +2242,9 @@ components:
     Limit: { name: limit, in: query, description: Maximum number of entries to return., schema: { type: integer, minimum: 1, maximum: 1000, default: 100 } }
     Cursor: { name: cursor, in: query, description: The next_cursor of the previous page; empty for the first one., schema: { type: string } }
     Wait: { name: wait, in: query, description: "How long to wait for the first record, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
-    JobWait: { name: wait, in: query, description: "How long to wait while the job is pending, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
+    LookupWait: { name: wait, in: query, description: "How long to wait while the job is pending, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
+    JobIds: { name: ids, in: query, required: true, description: "The IDs that the jobs' sends returned, separated by commas; at most 200.", schema: { type: string, minLength: 1, examples: ["6e28wxk4rbtbah1z-0,6e28wxk4rbtbah1z-1"] } }
+    JobsWaited: { name: waited, in: query, description: "How long the client has waited for the most recent of the jobs, in seconds. With it, the server may respond before `wait` is over, and ask for a pause.", schema: { type: number, format: double, minimum: 0 } }
     State: { name: state, in: query, description: Only segments in this state., schema: { type: string, enum: [open, sealed] } }
     TopicQuery: { name: topic, in: query, description: Only events of this topic., schema: { $ref: "#/components/schemas/Name" } }
     TopicIdQuery: { name: topic_id, in: query, description: The ID of the topic that the offset belongs to. The request fails with `topic_replaced` if the name now refers to another topic., schema: { $ref: "#/components/schemas/Id" } }
@@ -4259,6 +4306,26 @@ components:
       description: >-
         Seconds that the unfinished messages take at the `finish_rate` of the subscription's status, and absent without that. It includes
         the jobs that a backfill has yet to send, but no delayed messages.
+    JobWait:
+      type: object
+      examples:
+        - {jobs: [{id: f3mnexn90qbfrxs3-0, job: {state: cancelled, key: customer-7, job_id: f3mnexn90qbfrxs3-0}}], retry_after: 1.5}
+      required: [jobs]
+      properties:
+        jobs:
+          type: array
+          description: The jobs that are no longer pending, or as many of them as fit into about 1 MiB.
+          items: { $ref: "#/components/schemas/EndedJob" }
+        more: { type: boolean, description: "The response is full, so other jobs may have ended too." }
+        retry_after: { type: number, format: double, description: "How many seconds to pause before asking for the other jobs again." }
+    EndedJob:
+      type: object
+      description: The state of a job, or an error that concerns only its ID.
+      required: [id]
+      properties:
+        id: { type: string, description: The ID in the request. }
+        job: { $ref: "#/components/schemas/JobResult" }
+        error: { $ref: "#/components/schemas/Error" }
     JobResult:
       type: object
       examples:

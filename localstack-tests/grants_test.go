@@ -30,8 +30,8 @@ func TestGrants(t *testing.T) {
 	f := newGrantFixture(t, deployGrants(t))
 	const monitor = "getIdentity getTopic listSegments listReaderGroups getReaderGroup dryRunTopic"
 	const readOnly = monitor + ` listSubscriptions getSubscription listPending getMessageStatus listSchedules getSchedule listRedrives
-		getRedrive peek getMessage getResult readRecords follow pollSegments listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons
-		dryRunSubscription dryRunRedrive getJobQueue getJob`
+		getRedrive peek getMessage getResult waitForResults readRecords follow pollSegments listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons
+		dryRunSubscription dryRunRedrive getJobQueue getJob waitForJobs`
 	// The roles share the topic, so those that purge or fence it come last.
 	for _, c := range []struct{ role, operations string }{
 		{"none", ""},
@@ -42,7 +42,7 @@ func TestGrants(t *testing.T) {
 		{"readonly", readOnly},
 		{"right-read", readOnly + " openapi openJobQueue"},
 		{"right-produce", `getIdentity openapi getTopic listSegments produce produceRaw createUploads submitReferences editDelayed
-			cancelDelayed replaceNamed cancelNamed openJobQueue getJob cancelJob retryJob`},
+			cancelDelayed replaceNamed cancelNamed openJobQueue getJob waitForJobs cancelJob retryJob`},
 		{"routes", "listTriggers"},
 		{"link", "setLink getLink deleteLink"},
 		{"pause", "pauseTopic resumeTopic pauseSubscription resumeSubscription"},
@@ -129,7 +129,8 @@ func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 			"messages/{id}", "messages/"+sent[0].ID, "delayed/{id}", "delayed/"+sent[3].DelayedID, "redrive/{id}", "redrive/"+redrive.ID,
 			"/dead-letters/dry-run", "/dead-letters/dry-run", "/dead-letters/reasons", "/dead-letters/reasons?subscription=s",
 			"/dead-letters", "/dead-letters?subscription=s",
-			"jobs/{id}", "jobs/"+sent[0].ID, "results/{id}", "results/"+job.ID+"?topic=other&subscription=lookup"),
+			"jobs/{id}", "jobs/"+sent[0].ID, "results/{id}", "results/"+job.ID+"?topic=other&subscription=lookup",
+			"jobs/wait", "jobs/wait?ids="+sent[0].ID, "results/wait", "results/wait?topic=other&subscription=lookup&ids="+job.ID),
 		bodies: map[string]object{
 			"produce":            {"messages": []object{ready}},
 			"createUploads":      uploads,

@@ -323,6 +323,7 @@ func New(d Deps) *System {
 	})
 	s.Lookup = lookup.New(lookup.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Views: views, LogRead: s.LogRead, Backlog: s.Backlog, Delay: s.Delay, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock,
+		PaidWaits: d.Profile.ProcessPerRequest,
 	})
 	s.Cancel = cancel.New(cancel.Deps{Lookup: s.Lookup, Backlog: s.Backlog, Delay: s.Delay, IDs: d.IDs})
 	rerouter := reroute.New(reroute.Deps{

@@ -80,9 +80,10 @@ func Routes() []Route {
 		operators = []Right{RightOperate}
 		// The routes that change nothing. Readers see messages, observers the progress of consumers, and monitors the
 		// resources that only an admin can create.
-		readers   = []Right{RightConsume, RightRead}
-		observers = []Right{RightConsume, RightRead, RightMonitor, RightOperate}
-		monitors  = []Right{RightMonitor, RightRead, RightOperate}
+		readers    = []Right{RightConsume, RightRead}
+		observers  = []Right{RightConsume, RightRead, RightMonitor, RightOperate}
+		monitors   = []Right{RightMonitor, RightRead, RightOperate}
+		jobReaders = []Right{RightProduce, RightConsume, RightRead}
 
 		anyQuery  = []string{"*"}
 		peekQuery = paged("segment", "offset", "from", "include_delayed", "subscription",
@@ -90,6 +91,7 @@ func Routes() []Route {
 		recordsQuery = []string{"offset", "limit", "wait", "topic_id", "include_redriven", "body_bytes", "history"}
 		messageQuery = []string{"body_bytes"}
 		resultQuery  = []string{"topic", "subscription", "wait", "body_bytes"}
+		waitQuery    = []string{"ids", "wait", "waited"}
 		rawQuery     = []string{"key", "key_header", "dedup_id", "dedup_id_header", "delay", "deliver_at", "ttl", "headers"}
 
 		deadLetterQuery = paged("subscription", "source_topic", "source_subscription", "reason", "pattern", "search", "budget", "body_bytes")
@@ -126,6 +128,8 @@ func Routes() []Route {
 		{"GET", topic + "/messages", consume, peekQuery, readers, "peek"},
 		{"GET", topic + "/messages/{id}", consume, messageQuery, readers, "getMessage"},
 		{"GET", topic + "/results/{id}", consume, resultQuery, readers, "getResult"},
+		// The waits are GETs that look like lookups of one job, so that the IAM policies of those cover them.
+		{"GET", topic + "/results/wait", consume, append([]string{"topic", "subscription", "body_bytes"}, waitQuery...), readers, "waitForResults"},
 		{"POST", topic + "/raw", produce, rawQuery, senders, "produceRaw"},
 		{"POST", topic + "/uploads", produce, nil, senders, "createUploads"},
 		{"POST", topic + "/references", produce, []string{wire.QueryCopies}, senders, "submitReferences"},
@@ -142,7 +146,8 @@ func Routes() []Route {
 		{"PUT", jobQueue, consume, nil, admins, "createJobQueue"},
 		{"POST", jobQueue + "/open", consume, nil, clients, "openJobQueue"},
 		{"GET", jobQueue, consume, nil, append([]Right{RightProduce}, observers...), "getJobQueue"},
-		{"GET", job, consume, []string{"wait"}, []Right{RightProduce, RightConsume, RightRead}, "getJob"},
+		{"GET", job, consume, []string{"wait"}, jobReaders, "getJob"},
+		{"GET", topic + "/jobs/wait", consume, waitQuery, jobReaders, "waitForJobs"},
 		{"POST", job + "/cancel", consume, nil, producers, "cancelJob"},
 		{"POST", job + "/retry", consume, nil, []Right{RightProduce, RightOperate}, "retryJob"},
 

@@ -88,6 +88,8 @@ const (
 	DefaultClaimBytes = 4 << 20
 	// MaxWait bounds a long poll (SQS's limit is 20 s, and API Gateway ends a request after 30 s).
 	MaxWait = 20 * time.Second
+	// MaxWaitIDs bounds the jobs of one wait. Their IDs are in its URL, of which proxies and API Gateway accept 8 to 10 KB.
+	MaxWaitIDs = 200
 	// MinVisibilityTimeout and MaxVisibilityTimeout bound the duration of a claim (SQS: 0 s to 12 h).
 	MinVisibilityTimeout = time.Second
 	MaxVisibilityTimeout = 12 * time.Hour

@@ -28,10 +28,9 @@ const (
 // Errors: NotFound with CodeMessageNotFound for an offset that its segment has not reached; Corrupt if the state depends on damaged
 // data; the stores'.
 func (s *Service) MessageStatusIn(ctx context.Context, m *catalog.Map, sub *record.Subscription, id queue.MessageID) (PendingMessage, error) {
-	notStored := PendingMessage{ID: id, State: MessageNotStored}
 	seg, err := m.Find(ctx, id.Segment)
 	if seg == nil {
-		return notStored, err
+		return PendingMessage{ID: id, State: MessageNotStored}, err
 	}
 	msg, byKey, err := s.stateInCursor(ctx, cursors.LeafSearch{Map: m, Subscription: sub, Segment: seg}, id)
 	if err != nil {
@@ -50,6 +49,13 @@ func (s *Service) MessageStatusIn(ctx context.Context, m *catalog.Map, sub *reco
 			Message: "the topic has never had a message with this ID",
 		}
 	}
+	return stateInLog(ctx, v, sub, msg, byKey)
+}
+
+// stateInLog corrects a result of stateInCursor for a message that has expired, was dropped or is filtered out.
+func stateInLog(ctx context.Context, v *logview.View, sub *record.Subscription, msg PendingMessage, byKey bool) (PendingMessage, error) {
+	id := msg.ID
+	notStored := PendingMessage{ID: id, State: MessageNotStored}
 	exists, err := describe(ctx, v, &msg)
 	if err != nil || msg.State == PendingInFlight { // a consumer may still finish a message that has expired
 		return msg, err
@@ -81,7 +87,7 @@ func (s *Service) MessageStatusIn(ctx context.Context, m *catalog.Map, sub *reco
 func (s *Service) stateInCursor(ctx context.Context, g cursors.LeafSearch, id queue.MessageID) (_ PendingMessage, byKey bool, _ error) {
 	sub := g.Subscription
 	finished := PendingMessage{ID: id, State: MessageFinished}
-	if sub.StartsAfter(g.Segment) || slices.Contains(sub.Drained, id.Segment) || id.Offset < sub.Cut[id.Segment] {
+	if hasPassed(sub, g.Segment, id.Offset) {
 		return finished, false, nil
 	}
 	first, err := s.Cursors.Read(ctx, record.CursorKey(sub.ID, id.Segment))
@@ -103,4 +109,9 @@ func (s *Service) stateInCursor(ctx context.Context, g cursors.LeafSearch, id qu
 		return finished, byKey, nil
 	}
 	return found[0].message(id.Segment, id.Offset), byKey, nil
+}
+
+// hasPassed reports whether a message is finished whatever the cursor says.
+func hasPassed(sub *record.Subscription, seg *record.Segment, off queue.Offset) bool {
+	return sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID) || off < sub.Cut[seg.ID]
 }

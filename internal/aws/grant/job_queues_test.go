@@ -17,7 +17,7 @@ func TestJobQueueGrantsAllowExactlyTheirRoutes(t *testing.T) {
 		operations map[string]string
 	}{
 		"submit": {grant.Submit(), map[string]string{
-			"videos": "openJobQueue produce createUploads submitReferences getJob cancelJob retryJob", "videos.results": "getResult getMessage",
+			"videos": "openJobQueue produce createUploads submitReferences getJob waitForJobs cancelJob retryJob", "videos.results": "getResult waitForResults getMessage",
 		}},
 		"work": {grant.Work(), map[string]string{"videos": "openJobQueue getSubscription claim ack release extend"}},
 	} {

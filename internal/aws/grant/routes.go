@@ -158,20 +158,21 @@ func (g Grant) with(parameter, value string) Grant {
 // templates returns the routes that the grant allows for a name.
 func (g Grant) templates(name string) (templates []string) {
 	for _, r := range g.routes {
-		if name == AllNames || g.anyTarget || !reachesOtherTopics(r) {
-			templates = append(templates, template(r))
+		if t := template(r); !slices.Contains(templates, t) && (name == AllNames || g.anyTarget || !reachesOtherTopics(r)) {
+			templates = append(templates, t)
 		}
 	}
 	return templates
 }
 
-// template returns "METHOD PATH", with nameParameter for the topic or link and * for the other parameters.
+// template returns "METHOD PATH", with nameParameter for the topic or link and * for the other parameters. A wait for many jobs
+// has the template of the lookup of one, which matches it anyway, and has the same rights.
 func template(r httpapi.Route) string {
 	segments := strings.Split(r.Pattern, "/")
 	for i, segment := range segments {
 		if parameter, suffix, _ := strings.Cut(segment, "}"); parameter == "{topic" || parameter == "{link" {
 			segments[i] = nameParameter + suffix
-		} else if strings.HasPrefix(segment, "{") {
+		} else if strings.HasPrefix(segment, "{") || segment == "wait" {
 			segments[i] = "*"
 		}
 	}

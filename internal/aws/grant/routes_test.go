@@ -38,10 +38,10 @@ func pinnedGrants(t *testing.T) map[string]pinned {
 		member   = "joinReaderGroup heartbeat checkpoint leaveReaderGroup "
 		pausing  = "pauseTopic resumeTopic pauseSubscription resumeSubscription "
 		monitor  = client + "listReaderGroups getReaderGroup dryRunTopic "
-		content  = `listSubscriptions getSubscription listPending getMessageStatus peek getMessage getResult readRecords follow pollSegments
-			listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons dryRunSubscription dryRunRedrive getJobQueue getJob `
+		content  = `listSubscriptions getSubscription listPending getMessageStatus peek getMessage getResult waitForResults readRecords follow pollSegments
+			listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons dryRunSubscription dryRunRedrive getJobQueue getJob waitForJobs `
 		queues   = "openJobQueue "
-		jobs     = queues + "getJob cancelJob retryJob "
+		jobs     = queues + "getJob waitForJobs cancelJob retryJob "
 		readOnly = monitor + content + "listSchedules getSchedule listRedrives getRedrive "
 		lists    = "listTopics listEvents "
 		allLists = lists + "getOverview listServers listDeadLetterSources listDependents "
@@ -211,7 +211,7 @@ func TestGrantsAllowExactlyTheirRoutes(t *testing.T) {
 func TestWhatAbbreviationsMatch(t *testing.T) {
 	want := map[string]string{
 		"* ~":              "createTopic getTopic updateTopic deleteTopic",
-		"* ~/job*":         "openJobQueue getJob cancelJob retryJob",
+		"* ~/job*":         "openJobQueue getJob waitForJobs cancelJob retryJob",
 		"GET ~/readers*":   "listReaderGroups getReaderGroup",
 		"POST ~/readers/*": "joinReaderGroup heartbeat checkpoint leaveReaderGroup",
 		"POST ~/*dry-run":  "dryRunTopic dryRunSubscription",
@@ -223,8 +223,8 @@ func TestWhatAbbreviationsMatch(t *testing.T) {
 		"PUT ~/na*": "replaceNamed", "DELETE ~/na*": "cancelNamed",
 		"POST ~/*/claims": "claim", "POST ~/*/ack": "ack", "POST ~/*/release": "release", "POST ~/*/extend": "extend",
 		"POST ~/?ol*": "follow pollSegments",
-		"GET ~/*": "listSegments readRecords listDeadLetters listDeadLetterReasons peek getMessage getResult listDelayed getDelayed getNamed " +
-			"getJob listSubscriptions getSubscription listPending getMessageStatus listReaderGroups getReaderGroup",
+		"GET ~/*": "listSegments readRecords listDeadLetters listDeadLetterReasons peek getMessage getResult waitForResults listDelayed getDelayed getNamed " +
+			"getJob waitForJobs listSubscriptions getSubscription listPending getMessageStatus listReaderGroups getReaderGroup",
 	}
 	var requests [][]string
 	routes := slices.DeleteFunc(gatewayRoutes(), func(r httpapi.Route) bool { return grant.CheckOf(r.Method+" "+r.Pattern) == grant.CheckCurrent })

@@ -27,6 +27,43 @@ func (l Location) Bytes() int64 { return l.ref().Bytes }
 // Expired reports whether the message has passed its time to live, so that it will not be promoted.
 func (l Location) Expired(now queue.Millis) bool { return l.entry.Ref.Expired(now) }
 
+// Place returns the message's position in the delayed index. After an edit it is not a valid id.
+func (l Location) Place() queue.DelayedID {
+	return queue.DelayedID{Visible: l.entry.Visible, Entry: l.entry.ID, Index: l.index}
+}
+
+// Sighting says where to look for the message with an id: at the id itself, or at the Place of an earlier Locate.
+type Sighting struct{ ID, Place queue.DelayedID }
+
+// StillDelayed returns the messages that are in that place, and have neither expired nor been purged. It reads their entries
+// together. Only Locate can tell what has become of the others.
+func (s *Service) StillDelayed(ctx context.Context, m *catalog.Map, messages []Sighting) (map[Sighting]bool, error) {
+	delayed, now := make(map[Sighting]bool, len(messages)), s.Clock.Millis()
+	// An entry's shard depends on how many the topic had at its send, as in record.FetchDelayed.
+	for shards := 1; shards <= queue.DelayShards && len(messages) > 0; shards *= 2 {
+		keys := make([]meta.Key, len(messages))
+		for i, msg := range messages {
+			keys[i] = record.DelayedKey(m.ID(), record.DelayShard(msg.Place.Entry, shards), msg.Place.Visible, msg.Place.Entry)
+		}
+		items, err := meta.GetDistinct(ctx, s.Meta, keys)
+		if err != nil {
+			return nil, err
+		}
+		var missing []Sighting
+		for i, msg := range messages {
+			entry, found := items[keys[i]].Record.(*record.Delayed)
+			if !found {
+				missing = append(missing, msg)
+				continue
+			}
+			delayed[msg] = (entry.Home == nil) == (msg.ID == msg.Place) && int(msg.Place.Index) < len(entry.Slots) &&
+				!isRemoved(entry, msg.Place.Index) && !m.Topic.Purged(entry) && !entry.Ref.Expired(now)
+		}
+		messages = missing
+	}
+	return delayed, nil
+}
+
 // Locate finds a message by its home id. It reads the entry that the id names and, if the message is no longer there,
 // follows the redirect. In this order no message is missed, because the transaction that takes a message out of its
 // first entry also writes the redirect. If the redirect leads nowhere, another edit, a promotion or a cancellation has

@@ -152,7 +152,7 @@ func (s *Service) Message(ctx context.Context, topic string, id queue.MessageID)
 	if err != nil {
 		return logview.Delivery{}, err
 	}
-	return s.readMessage(ctx, m, id, bodyForm{})
+	return s.newGetter(m, bodyForm{}).Get(ctx, id)
 }
 
 // MessagePrefix is like Message, but returns bodies as Peek does. bodyBytes has the same meaning as in PeekRequest.
@@ -161,43 +161,7 @@ func (s *Service) MessagePrefix(ctx context.Context, topic string, id queue.Mess
 	if err != nil {
 		return logview.Delivery{}, err
 	}
-	return s.readMessage(ctx, m, id, peekedForm(bodyBytes))
-}
-
-// MessageIn is MessagePrefix for a caller that has opened the topic. It returns an upload of any size by reference.
-func (s *Service) MessageIn(ctx context.Context, m *catalog.Map, id queue.MessageID, bodyBytes *int) (logview.Delivery, error) {
-	return s.readMessage(ctx, m, id, bodyForm{prefix: bodyBytes, uploadsByReference: true})
-}
-
-func (s *Service) readMessage(ctx context.Context, m *catalog.Map, id queue.MessageID, form bodyForm) (logview.Delivery, error) {
-	seg, err := s.Views.FindSegment(ctx, m, id.Segment)
-	if err != nil {
-		return logview.Delivery{}, err
-	}
-	notFound := &queue.Error{
-		Op: "read message", Subject: id.String(), Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound,
-		Message: "there is no such message, or it has expired or been truncated",
-	}
-	if seg == nil {
-		return logview.Delivery{}, notFound
-	}
-	v := s.Views.NewView(m, seg, s.Clock.Millis())
-	if err := v.LoadHead(ctx); err != nil {
-		return logview.Delivery{}, err
-	}
-	if id.Offset < v.Start || id.Offset >= v.Head.Next {
-		return logview.Delivery{}, notFound
-	}
-	res, err := s.readFrom(ctx, s.newReadScanner(v, 1, form.prefix), id.Offset, form)
-	switch {
-	case err != nil:
-		return logview.Delivery{}, err
-	case len(res.unreadable) > 0:
-		return logview.Delivery{}, logview.Damaged(id)
-	case len(res.deliveries) != 1 || res.deliveries[0].Offset != id.Offset:
-		return logview.Delivery{}, notFound
-	}
-	return res.deliveries[0], nil
+	return s.newGetter(m, peekedForm(bodyBytes)).Get(ctx, id)
 }
 
 // Records reads a segment as a log, starting at an offset. At the end of the log it waits for a message. At the end of

@@ -6,6 +6,7 @@
 //   - An ID of which neither a record nor the topic knows is not found, and never finished.
 //   - A subscription that does not send its results to the caller's topic looks like one that does not exist.
 //   - The package changes no record.
+//   - A watcher's scan only selects the jobs to look up. Every reported end comes from a lookup.
 //
 // Pitfall: a reader can see a part of a transaction, such as the cursor after an ack without the index record. So the absence of
 // a record counts only once a transaction of checks has confirmed it.
@@ -14,6 +15,7 @@ package lookup
 import (
 	"cmp"
 	"context"
+	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
@@ -29,17 +31,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const (
-	// pollWeight lets the interval of a wait grow as far as that of a long poll of so many segments.
-	pollWeight = 2
-	// statusInterval is how often the job's status is read while signals keep arriving.
-	statusInterval = pollWeight * longpoll.PollIntervalPerSegment
-	// The results of other jobs wake a wait too. It coalesces their signals for a time that doubles between these bounds.
-	firstSignalPause = 2 * time.Millisecond
-	maxSignalPause   = 250 * time.Millisecond
-)
-
-// Deps are the dependencies of a Service. All are required.
+// Deps are the dependencies of a Service. All but PaidWaits are required.
 type Deps struct {
 	Meta    meta.Store
 	Catalog *catalog.Service
@@ -50,13 +42,20 @@ type Deps struct {
 	Hub     *notify.Hub
 	IDs     *queue.IDs
 	Clock   queue.Clock
+	// PaidWaits means that a request is billed by its duration, so that a caller should rather come back than be kept waiting.
+	PaidWaits bool
 }
 
 // Service looks up the results of jobs. It is safe for concurrent use.
-type Service struct{ Deps }
+type Service struct {
+	Deps
+
+	mu       sync.Mutex // guards watchers, and the watches of each
+	watchers map[watcherKey]*watcher
+}
 
 // New returns a Service.
-func New(d Deps) *Service { return &Service{d} }
+func New(d Deps) *Service { return &Service{Deps: d, watchers: make(map[watcherKey]*watcher)} }
 
 // Request names a job.
 type Request struct {
@@ -98,14 +97,33 @@ type Outcome struct {
 // Errors: Conflict with CodeResultLookupDisabled; NotFound for the result topic, and with CodeMessageNotFound for an ID of which
 // nothing is known; Invalid; Corrupt; Canceled; the stores'.
 func (s *Service) Get(ctx context.Context, req Request) (Outcome, error) {
-	q, err := s.newQuery(req)
+	r, err := s.newRequest(req)
 	if err != nil {
 		return Outcome{}, err
 	}
-	if req.ResultTopic == "" && req.Wait == 0 {
-		return q.poll(ctx, false)
+	q, err := r.newQuery(req.ID)
+	if err != nil {
+		return Outcome{}, err
 	}
-	return q.await(ctx)
+	if req.Wait > 0 {
+		var ended Ended
+		err := r.await(ctx, []*query{q}, req.Wait, 0, func(e Ended) bool {
+			ended = e
+			return true
+		})
+		if err != nil || ended.ID != "" {
+			return ended.Outcome, cmp.Or(err, ended.Err)
+		}
+	}
+	barrier := s.Meta.Barrier()
+	if err := r.open(ctx, s.Views.ReloadSubscription); err != nil {
+		return Outcome{}, err
+	}
+	out, err := q.follow(ctx)
+	if err != nil || out.State == wire.JobPending {
+		return out, err
+	}
+	return out, barrier.Wait(ctx)
 }
 
 // GetJob is Get for a job of a job queue, without its result.
@@ -126,71 +144,22 @@ func (s *Service) Resolve(ctx context.Context, topic, id string) (Outcome, error
 	return out, err
 }
 
-func (s *Service) newQuery(req Request) (*query, error) {
-	err := cmp.Or(
+func (s *Service) newRequest(req Request) (*request, error) {
+	return &request{Service: s, req: req}, cmp.Or(
 		queue.ValidateTopicName("topic", req.Topic), queue.ValidateSubscriptionName("subscription", req.Subscription),
 		longpoll.ValidateWait(req.Wait),
 	)
-	if err != nil {
-		return nil, err
-	}
-	q := &query{Service: s, req: req}
-	if q.job, err = queue.ParseMessageID(req.ID); err == nil {
+}
+
+func (r *request) newQuery(id string) (_ *query, err error) {
+	q := &query{request: r, id: id}
+	if q.job, err = queue.ParseMessageID(id); err == nil {
 		return q, nil
 	}
-	if q.delayed, err = queue.ParseDelayedID(req.ID); err == nil {
+	if q.delayed, err = queue.ParseDelayedID(id); err == nil {
 		return q, nil
 	}
 	return nil, queue.Invalid("id", nil, "is neither a message id nor a delayed message id; use the id that the send returned")
-}
-
-// await polls until the job has ended or the wait is over.
-func (q *query) await(ctx context.Context) (Outcome, error) {
-	wait := longpoll.NewTimer(ctx, q.Clock, q.Hub, q.req.Wait)
-	pause := firstSignalPause
-	for {
-		signals, err := q.openSignals(ctx)
-		if err != nil {
-			return Outcome{}, err
-		}
-		wait.Subscribe(signals)
-		last := wait.Expired()
-		out, err := q.poll(ctx, wait.Signaled && !last)
-		if err != nil || out.State != wire.JobPending || last {
-			wait.Unsubscribe()
-			return out, err
-		}
-		if wait.Signaled {
-			wait.Pause(ctx, pause)
-			pause = min(2*pause, maxSignalPause)
-		}
-		wait.KeepPolling() // not every end of a job sends a signal to the result topic
-		wait.Sleep(ctx, 0, pollWeight)
-		wait.Unsubscribe()
-		if err := meta.Canceled(ctx, "look up result"); err != nil {
-			return Outcome{}, err
-		}
-	}
-}
-
-// poll returns the job's current state. After a signal, which is usually for another job, it first reads only the index.
-func (q *query) poll(ctx context.Context, signaled bool) (Outcome, error) {
-	if signaled && q.Clock.Millis().Sub(q.statusAt) < statusInterval {
-		index, err := q.readIndex(ctx)
-		if err != nil || index.rec == nil {
-			return Outcome{State: wire.JobPending}, err
-		}
-	}
-	barrier := q.Meta.Barrier()
-	q.statusAt = q.Clock.Millis()
-	if err := q.open(ctx); err != nil {
-		return Outcome{}, err
-	}
-	out, err := q.follow(ctx)
-	if err != nil || out.State == wire.JobPending {
-		return out, err
-	}
-	return out, barrier.Wait(ctx)
 }
 
 // Listener returns the store listener that wakes the waits for jobs that end without a result. The append of a result does that by itself.

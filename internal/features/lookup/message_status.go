@@ -23,8 +23,8 @@ type MessageStatus struct {
 //
 // Errors: NotFound for the topic or the subscription, and with CodeMessageNotFound as for Get; Corrupt; the stores'.
 func (s *Service) MessageStatus(ctx context.Context, topic, subscription string, id queue.MessageID) (status MessageStatus, err error) {
-	q := &query{Service: s, req: Request{Topic: topic, Subscription: subscription, ID: id.String()}, job: id}
-	if err := q.reloadSubscription(ctx); err != nil {
+	q := &query{request: &request{Service: s, req: Request{Topic: topic, Subscription: subscription}}, id: id.String(), job: id}
+	if err := q.readSubscription(ctx, s.Views.ReloadSubscription); err != nil {
 		return status, err
 	}
 	if q.sub.ResultLookup == 0 && !q.sub.JobQueue {

@@ -5,87 +5,91 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/features/logread"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file opens the topics and the subscription of a query.
+// This file opens the topics and the subscription of a request.
 
-// openSignals returns the topic whose signals wake a wait: the result topic, if there is one.
-func (q *query) openSignals(ctx context.Context) (_ *catalog.Map, err error) {
-	if q.req.ResultTopic != "" {
-		q.results, err = q.Catalog.Open(ctx, q.req.ResultTopic)
-		return q.results, err
-	}
-	if q.sub == nil {
-		if err := q.open(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if q.sub.ResultTopic != "" {
-		if results, err := q.Catalog.OpenReference(ctx, q.topic, q.sub, record.RoleResult); err == nil {
-			return results, nil
-		}
-	}
-	return q.topic, nil // a status does not depend on the result topic
+// request has what the lookups of one request share.
+type request struct {
+	*Service
+	req Request
+	// results is nil unless the request names it.
+	results, topic *catalog.Map
+	sub            *record.Subscription
+	// resultReader and resultRefs, which has the first offsets of refs, last until the next open.
+	resultReader *logread.Getter
+	resultRefs   map[record.IndexedRef]queue.Offset
 }
 
-// open reads the job's topic and subscription, and checks that they permit the lookup.
-func (q *query) open(ctx context.Context) error {
-	if q.req.ResultTopic != "" {
-		return q.openThroughResults(ctx)
+// subscriptionReader reads a subscription from the cache or past it. A lookup must bypass the cache, because a seek makes finished
+// jobs pending again.
+type subscriptionReader func(ctx context.Context, topic, name string) (*catalog.Map, *record.Subscription, error)
+
+// open reads the jobs' topic and subscription, and checks that they permit the lookup.
+func (r *request) open(ctx context.Context, read subscriptionReader) error {
+	if r.req.ResultTopic != "" {
+		if err := r.openThroughResults(ctx, read); err != nil {
+			return err
+		}
+		r.resultReader, r.resultRefs = r.LogRead.NewGetter(r.results, r.req.BodyBytes), make(map[record.IndexedRef]queue.Offset)
+		return nil
 	}
-	err := q.reloadSubscription(ctx)
-	if queue.CodeOf(err) == queue.CodeSubscriptionNotFound || err == nil && !q.sub.JobQueue {
+	err := r.readSubscription(ctx, read)
+	if queue.CodeOf(err) == queue.CodeSubscriptionNotFound || err == nil && !r.sub.JobQueue {
 		return &queue.Error{
-			Op: "look up job", Subject: q.req.Topic, Kind: queue.KindConflict, Code: queue.CodeNotJobQueue, Message: "the topic is not a job queue",
+			Op: "look up job", Subject: r.req.Topic, Kind: queue.KindConflict, Code: queue.CodeNotJobQueue, Message: "the topic is not a job queue",
 		}
 	}
 	return err
 }
 
-// reloadSubscription bypasses the cache, because a seek makes finished jobs pending again. A query stays with the topic that it has
-// first opened, whatever becomes of its name.
-func (q *query) reloadSubscription(ctx context.Context) error {
-	m, sub, err := q.Views.ReloadSubscription(ctx, q.req.Topic, q.req.Subscription)
-	if q.topic != nil && (queue.Is(err, queue.KindNotFound) || err == nil && m.ID() != q.topic.ID()) {
-		if m, err = q.Catalog.OpenIDFor(ctx, q.topic, q.req.Subscription); err != nil {
+// readSubscription stays with the topic that the request has first opened, whatever becomes of its name.
+func (r *request) readSubscription(ctx context.Context, read subscriptionReader) error {
+	m, sub, err := read(ctx, r.req.Topic, r.req.Subscription)
+	if r.topic != nil && (queue.Is(err, queue.KindNotFound) || err == nil && m.ID() != r.topic.ID()) {
+		if m, err = r.Catalog.OpenIDFor(ctx, r.topic, r.req.Subscription); err != nil {
 			return err
 		}
-		sub = m.Subscriptions[q.req.Subscription]
+		sub = m.Subscriptions[r.req.Subscription]
 		if sub == nil {
-			return logview.MissingSubscription(m, q.req.Subscription)
+			return logview.MissingSubscription(m, r.req.Subscription)
 		}
 	}
 	if err == nil {
-		q.topic, q.sub = m, sub
+		r.topic, r.sub = m, sub
 	}
 	return err
 }
 
 // openThroughResults is open for a caller that may have a right only on the result topic.
-func (q *query) openThroughResults(ctx context.Context) error {
-	if err := q.reloadSubscription(ctx); err != nil {
+func (r *request) openThroughResults(ctx context.Context, read subscriptionReader) (err error) {
+	if r.results, err = r.Catalog.Open(ctx, r.req.ResultTopic); err != nil {
+		return err
+	}
+	if err := r.readSubscription(ctx, read); err != nil {
 		return hideSubscription(err)
 	}
-	if q.sub.ResultLookup == 0 {
+	if r.sub.ResultLookup == 0 {
 		return errDisabled()
 	}
-	bound, err := q.Catalog.OpenReference(ctx, q.topic, q.sub, record.RoleResult)
+	bound, err := r.Catalog.OpenReference(ctx, r.topic, r.sub, record.RoleResult)
 	if err != nil {
 		return hideSubscription(err)
 	}
-	if bound.ID() == q.results.ID() {
+	if bound.ID() == r.results.ID() {
 		return nil
 	}
 	// One of the cached maps may be from before a rename, or before the topic was created again.
-	if q.results, err = q.Catalog.Reload(ctx, q.req.ResultTopic); err != nil {
+	if r.results, err = r.Catalog.Reload(ctx, r.req.ResultTopic); err != nil {
 		return err
 	}
-	if bound, err = q.Catalog.ReloadReference(ctx, q.sub, record.RoleResult); err != nil {
+	if bound, err = r.Catalog.ReloadReference(ctx, r.sub, record.RoleResult); err != nil {
 		return hideSubscription(err)
 	}
-	if bound.ID() != q.results.ID() || !q.sub.ResultBinding.Scope.Connects(q.topic.Name, bound.Name) {
+	if bound.ID() != r.results.ID() || !r.sub.ResultBinding.Scope.Connects(r.topic.Name, bound.Name) {
 		return errDisabled()
 	}
 	return nil

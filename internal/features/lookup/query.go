@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -35,10 +35,11 @@ const (
 	detailJobGone       = "the job was removed from its topic"
 )
 
-// query is one lookup.
+// query is the lookup of one job.
 type query struct {
-	*Service
-	req Request
+	*request
+	// id is the one that the caller has given.
+	id string
 	// job is the latest message of the job that has been found. It is zero until the job delayed has been promoted.
 	job     queue.MessageID
 	delayed queue.DelayedID
@@ -46,30 +47,38 @@ type query struct {
 	forwarded bool
 	// delayedKey is nil until the key of the delayed job has been read.
 	delayedKey *string
+	// edited is the delayed job's place in the delayed index, once that has been read. It differs from delayed after an edit.
+	edited queue.DelayedID
+	// prefetched, unless nil, has the records for the next read of the index.
+	prefetched map[meta.Key]meta.Item
 
-	// results is nil unless the request names it.
-	results, topic *catalog.Map
-	sub            *record.Subscription
-	// statusAt is when the subscription and the job's status were last read.
-	statusAt queue.Millis
+	// falseAlarms counts the scans that have reported the job although it was pending. Scans leave it out until quietUntil.
+	falseAlarms int
+	quietUntil  time.Time
 }
 
 func (q *query) hasJobID() bool { return q.job.Segment != "" }
 
-// follow returns the job's state. Each of its steps either returns one, or advances q.job to a later message.
-func (q *query) follow(ctx context.Context) (out Outcome, _ error) {
-	for out.State == "" {
-		step := q.readDelayed
-		if q.hasJobID() {
-			step = q.readMessage
-		}
-		err := meta.Retry(ctx, q.IDs, q.req.ID, maxAttempts, func() (err error) {
-			out, err = step(ctx)
-			return err
-		})
-		if err != nil {
-			return Outcome{}, err
-		}
+// follow returns the job's state.
+func (q *query) follow(ctx context.Context) (out Outcome, err error) {
+	for out.State == "" && err == nil {
+		out, err = q.step(ctx)
+	}
+	return out, err
+}
+
+// step either returns the job's state, or advances q.job to a later message and returns an empty State.
+func (q *query) step(ctx context.Context) (out Outcome, _ error) {
+	read := q.readDelayed
+	if q.hasJobID() {
+		read = q.readMessage
+	}
+	err := meta.Retry(ctx, q.IDs, q.id, maxAttempts, func() (err error) {
+		out, err = read(ctx)
+		return err
+	})
+	if err != nil {
+		return Outcome{}, err
 	}
 	out.Topic, out.Subscription = q.topic, q.sub
 	return out, nil
@@ -81,7 +90,7 @@ func (q *query) finished(detail string) Outcome {
 
 func (q *query) errUnknown() error {
 	return &queue.Error{
-		Op: "look up job", Subject: q.req.ID, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound,
+		Op: "look up job", Subject: q.id, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound,
 		Message: "nothing is known of a job with this ID: it belongs to another topic, such as a link's former target, or has ended too long ago",
 	}
 }
@@ -140,6 +149,7 @@ func (q *query) readDelayedEntry(ctx context.Context, index *snapshot) (Outcome,
 	case loc.Expired(now):
 		return q.finished(detailExpired), q.confirm(ctx, index)
 	}
+	q.edited = loc.Place()
 	if q.delayedKey == nil {
 		key, err := q.Delay.KeyOf(ctx, loc)
 		if err != nil {
@@ -156,7 +166,7 @@ func (q *query) readDelayedEntry(ctx context.Context, index *snapshot) (Outcome,
 
 // readMessage is the step for a message ID.
 func (q *query) readMessage(ctx context.Context) (out Outcome, _ error) {
-	index, err := q.readJob(ctx)
+	index, err := q.readIndex(ctx)
 	switch {
 	case err != nil:
 		return Outcome{}, err
@@ -277,7 +287,7 @@ func (q *query) withResult(ctx context.Context, out Outcome) (Outcome, error) {
 		out.Detail = detailOtherTopic
 		return out, nil
 	}
-	id, found, err := q.messageOf(ctx, out.recorded)
+	id, found, err := q.resultOf(ctx, out.recorded)
 	if !found {
 		if q.mayBeCommitting(out.recorded.rec) {
 			out.State, out.Phase, out.Detail = wire.JobPending, wire.PhaseRunning, ""
@@ -295,7 +305,7 @@ func (q *query) withResult(ctx context.Context, out Outcome) (Outcome, error) {
 
 // readResult reads a message of the result topic. If it comes by reference, its URL shows no other result of its batch.
 func (q *query) readResult(ctx context.Context, id queue.MessageID) (*logview.Delivery, error) {
-	d, err := q.LogRead.MessageIn(ctx, q.results, id, q.req.BodyBytes)
+	d, err := q.resultReader.Get(ctx, id)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package lookup
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -27,16 +28,56 @@ type snapshot struct {
 	unchanged []meta.Op
 }
 
-// readIndex reads the result index, or the promotion index while the job has no message ID, together with more keys.
-func (q *query) readIndex(ctx context.Context, more ...meta.Key) (*snapshot, error) {
-	id, position := record.ResultIndexID(q.sub, q.job.Segment), uint64(q.job.Offset)
-	keys := id.Keys(position)
+// indexKeys returns the job's result index, or its promotion index while it has no message ID. keys are those of the records that
+// can show its end, and more those of its other records.
+func (q *query) indexKeys() (id record.JobIndexID, position uint64, keys, more []meta.Key) {
 	if !q.hasJobID() {
 		id, position = record.PromotionIndexID(q.topic.ID(), q.delayed), uint64(q.delayed.Index)
 		// The redirect is part of the snapshot, because a partly visible edit makes the job appear to be gone.
-		keys = append(id.Keys(position), record.RedirectKey(q.topic.ID(), q.delayed))
+		return id, position, append(id.Keys(position), record.RedirectKey(q.topic.ID(), q.delayed)), nil
 	}
-	items, err := q.Meta.GetAll(ctx, append(keys, more...))
+	id, position = record.ResultIndexID(q.sub, q.job.Segment), uint64(q.job.Offset)
+	more = []meta.Key{record.RedriveIndexKey(q.sub, q.job)}
+	if q.sub.JobQueue {
+		more = append(more, record.CancelMarksKey(q.sub, q.job), record.JobProgressKey(q.sub, q.job))
+	}
+	return id, position, id.Keys(position), more
+}
+
+// prefetch reads the records of several jobs together. Neighbours have most of their keys in common.
+func (r *request) prefetch(ctx context.Context, jobs []*query) error {
+	var all []meta.Key
+	for _, q := range jobs {
+		_, _, keys, more := q.indexKeys()
+		all = append(append(all, keys...), more...)
+	}
+	items, err := meta.GetDistinct(ctx, r.Meta, all)
+	if queue.Is(err, queue.KindCorrupt) { // each job then reads its own records, so that the damage fails only those that need them
+		items, err = nil, nil
+	}
+	for _, q := range jobs {
+		q.prefetched = items
+	}
+	return err
+}
+
+// getAll uses the prefetched records only once, because a lookup that starts over needs newer ones.
+func (q *query) getAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
+	if q.prefetched == nil {
+		return q.Meta.GetAll(ctx, keys)
+	}
+	items := make([]meta.Item, len(keys))
+	for i, key := range keys {
+		items[i] = q.prefetched[key]
+	}
+	q.prefetched = nil
+	return items, nil
+}
+
+// readIndex reads the records of indexKeys.
+func (q *query) readIndex(ctx context.Context) (*snapshot, error) {
+	id, position, keys, more := q.indexKeys()
+	items, err := q.getAll(ctx, slices.Concat(keys, more))
 	if err != nil {
 		return nil, err
 	}
@@ -61,15 +102,6 @@ func (q *query) readIndex(ctx context.Context, more ...meta.Key) (*snapshot, err
 		}
 	}
 	return s, nil
-}
-
-// readJob is readIndex with all other records of a job that has a message ID.
-func (q *query) readJob(ctx context.Context) (*snapshot, error) {
-	more := []meta.Key{record.RedriveIndexKey(q.sub, q.job)}
-	if q.sub.JobQueue {
-		more = append(more, record.CancelMarksKey(q.sub, q.job), record.JobProgressKey(q.sub, q.job))
-	}
-	return q.readIndex(ctx, more...)
 }
 
 // isNewer compares two records of the job, which has run again after a seek. The current round wins whatever the clocks say.
@@ -103,4 +135,16 @@ func (s *Service) messageOf(ctx context.Context, e entry) (_ queue.MessageID, fo
 		return queue.MessageID{}, false, err
 	}
 	return queue.MessageID{Segment: e.job.Ref.Segment, Offset: offset}, true, nil
+}
+
+// resultOf is messageOf for a result. A wait often reads a record before it has its offsets, so the results of one ref share the search.
+func (r *request) resultOf(ctx context.Context, e entry) (_ queue.MessageID, found bool, _ error) {
+	if first, ok := r.resultRefs[e.job.Ref]; ok {
+		return queue.MessageID{Segment: e.job.Ref.Segment, Offset: first + queue.Offset(e.job.Index)}, true, nil
+	}
+	id, found, err := r.messageOf(ctx, e)
+	if found {
+		r.resultRefs[e.job.Ref] = id.Offset - queue.Offset(e.job.Index)
+	}
+	return id, found, err
 }

@@ -92,7 +92,7 @@ func TestWaitBacksOff(t *testing.T) {
 				f.t.Errorf("got %s after %v", out.State, late)
 			}
 		})
-		teststore.WantOps(f.t, "an idle wait", calls, "get 24, get all 24, get head 24, get name 24, get payload 1, query topic 33")
+		teststore.WantOps(f.t, "an idle wait", calls, "get 1, get all 1, get all head 27, get head 1, get name 20, get payload 1, query topic 29")
 	})
 }
 
@@ -124,8 +124,8 @@ func TestWaitOnABusyResultTopic(t *testing.T) {
 		if took < 5*time.Second || took > 6500*time.Millisecond {
 			f.t.Errorf("the wait took %v for a job that finished after 5s", took)
 		}
-		if polls := calls.Ops("get all"); polls < 20 || polls > 40 {
-			f.t.Errorf("the wait read the index %d times during 500 results", polls)
+		if scans := calls.Ops("get all head"); scans < 20 || scans > 60 {
+			f.t.Errorf("the wait scanned %d times during 500 results", scans)
 		}
 	})
 }

@@ -115,3 +115,23 @@ func ScanAll(ctx context.Context, s Scanner) iter.Seq2[*Scanned, error] {
 		}
 	}
 }
+
+// GetDistinct is GetEach for keys that may repeat. It reads each of them once.
+func GetDistinct(ctx context.Context, s Store, keys []Key) (map[Key]Item, error) {
+	byKey := make(map[Key]Item)
+	var distinct []Key
+	for _, key := range keys {
+		if _, seen := byKey[key]; !seen {
+			byKey[key] = Item{}
+			distinct = append(distinct, key)
+		}
+	}
+	items, err := GetEach(ctx, s, distinct, func(key Key) Key { return key })
+	if err != nil {
+		return nil, err
+	}
+	for i, key := range distinct {
+		byKey[key] = items[i]
+	}
+	return byKey, nil
+}

@@ -57,7 +57,7 @@ func TestEveryRouteRequiresItsRights(t *testing.T) {
 			"POST S/dry-run, GET T/job-queue, "
 		messages = "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, GET T/named, " +
 			"GET T/results/{id}, GET T/dead-letters, GET T/dead-letters/reasons, POST T/dead-letters/dry-run, POST T/follow, POST T/poll, " +
-			"GET T/jobs/{id}, "
+			"GET T/jobs/{id}, GET T/jobs/wait, GET T/results/wait, "
 		settings = "GET T/schedules, GET T/schedules/{schedule}, GET T/triggers, GET S/trigger, GET T/redrive, GET T/redrive/{id}, " +
 			"GET T/dead-letter-sources, GET T/dependents, GET /v1/servers"
 	)
@@ -65,7 +65,7 @@ func TestEveryRouteRequiresItsRights(t *testing.T) {
 	for right, calls := range map[rest.Right]string{
 		rest.RightSend: common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references",
 		rest.RightProduce: common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references, PATCH T/delayed/{id}, DELETE T/delayed/{id}, " +
-			"PUT T/named, DELETE T/named, GET T/job-queue, GET T/jobs/{id}, POST T/jobs/{id}/cancel, POST T/jobs/{id}/retry",
+			"PUT T/named, DELETE T/named, GET T/job-queue, GET T/jobs/{id}, GET T/jobs/wait, POST T/jobs/{id}/cancel, POST T/jobs/{id}/retry",
 		rest.RightConsume: common + progress + messages + "PUT S, POST S/claims, POST S/ack, POST S/release, POST S/extend, DELETE S/polls/{poll}, " +
 			"POST G/join, POST G/heartbeat, POST G/checkpoint, POST G/leave",
 		rest.RightRead:    common + progress + messages + settings,

@@ -79,6 +79,8 @@ func TestEveryGetRouteSupportsHead(t *testing.T) {
 	a.enableLookups(t, billing, "orders.green")
 	withResult := strings.NewReplacer(
 		"{topic}/results/{id}", "orders.green/results/{segment}-0?topic=orders&subscription=billing",
+		"{topic}/results/wait", "orders.green/results/wait?ids={segment}-0&topic=orders&subscription=billing",
+		"{topic}/jobs/wait", "videos/jobs/wait?ids={segment}-0",
 		"{topic}/jobs/{id}", "videos/jobs/"+a.submitJob(t, "k"), "{topic}/job-queue", "videos/job-queue",
 	)
 	for _, r := range httpapi.Routes() {

@@ -1,7 +1,10 @@
 package rest
 
 import (
+	"cmp"
 	"net/http"
+	"strings"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/features/lookup"
@@ -10,34 +13,103 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func (s *server) getResult(c *requestContext) error {
+// waitResponseBytes limits the response to a wait, unless its first job is larger. The client asks again for the rest.
+const waitResponseBytes = 1 << 20
+
+// resultRequest returns the request of a route of a result topic.
+func resultRequest(c *requestContext) (req lookup.Request, err error) {
 	for _, name := range []string{"topic", "subscription"} {
 		if !c.query.has(name) {
-			return queue.Invalid(name, nil, "is required: the query names the job's topic and subscription, and the path its result topic")
+			return req, queue.Invalid(name, nil, "is required: the query names the job's topic and subscription, and the path its result topic")
 		}
 	}
-	wait, err := c.query.seconds("wait", queue.MaxWait)
+	req = lookup.Request{ResultTopic: c.topic, Topic: c.query.text("topic"), Subscription: c.query.text("subscription"), BodyBytes: c.bodyBytes}
+	req.Wait, err = c.query.seconds("wait", queue.MaxWait)
+	return req, err
+}
+
+func (s *server) getResult(c *requestContext) error {
+	req, err := resultRequest(c)
 	if err != nil {
 		return err
 	}
-	found, err := s.sys.Lookup.Get(c.readContext(), lookup.Request{
-		ResultTopic: c.topic, Topic: c.query.text("topic"), Subscription: c.query.text("subscription"), ID: c.PathValue("id"),
-		Wait: wait, BodyBytes: c.bodyBytes,
-	})
+	req.ID = c.PathValue("id")
+	found, err := s.sys.Lookup.Get(c.readContext(), req)
 	if err != nil {
 		return err
 	}
+	out, err := s.convertOutcome(c, req, found)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func (s *server) convertOutcome(c *requestContext, req lookup.Request, found lookup.Outcome) (*wire.JobResult, error) {
 	// The right on the result topic does not cover what a job's own topic holds. Under IAM, the caller's other rights are unknown,
 	// but the grant that reads a job queue's results also covers its jobs.
-	mayRead := c.token().has(c.query.text("topic"), httpapi.RightProduce, httpapi.RightConsume, httpapi.RightRead)
+	mayRead := c.token().has(req.Topic, httpapi.RightProduce, httpapi.RightConsume, httpapi.RightRead)
 	out := jobResultOf(found, mayRead && (found.Subscription.JobQueue || !s.sys.Lookup.Views.HiddenScopes))
 	if found.Result != nil {
 		messages, _, err := s.convertPage(c, []logview.Delivery{*found.Result})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		out.Result = &messages[0]
 	}
+	return &out, nil
+}
+
+func (s *server) waitForResults(c *requestContext) error {
+	req, err := resultRequest(c)
+	if err != nil {
+		return err
+	}
+	return s.waitFor(c, req)
+}
+
+func (s *server) waitForJobs(c *requestContext) error {
+	wait, err := c.query.seconds("wait", queue.MaxWait)
+	if err != nil {
+		return err
+	}
+	return s.waitFor(c, lookup.Request{Topic: c.topic, Subscription: wire.JobQueueSubscription, Wait: wait})
+}
+
+func (s *server) waitFor(c *requestContext, req lookup.Request) error {
+	const longestWait = 100 * 365 * 24 * time.Hour
+	wait := lookup.WaitRequest{Request: req, IDs: strings.FieldsFunc(c.query.text("ids"), func(r rune) bool { return r == ',' })}
+	if c.query.has("waited") {
+		waited, err := c.query.seconds("waited", longestWait)
+		if err != nil {
+			return err
+		}
+		wait.Waited = &waited
+	}
+	out := wire.JobWait{Jobs: []wire.EndedJob{}}
+	encoded, used := s.buffer(), 0
+	defer s.recycle(encoded)
+	var failure error
+	retryAfter, err := s.sys.Lookup.Wait(c.readContext(), wait, func(e lookup.Ended) bool {
+		job := wire.EndedJob{ID: e.ID}
+		if e.Err != nil {
+			job.Error = wire.ErrorOf(e.Err)
+		} else if job.Job, failure = s.convertOutcome(c, req, e.Outcome); failure != nil {
+			return false
+		}
+		encoded.Reset()
+		failure = encodeJSON(encoded, &job)
+		used += encoded.Len()
+		out.More = used > waitResponseBytes
+		if !out.More || len(out.Jobs) == 0 {
+			out.Jobs = append(out.Jobs, job)
+		}
+		return failure == nil && !out.More
+	})
+	if err := cmp.Or(err, failure); err != nil {
+		return err
+	}
+	out.RetryAfter = retryAfter.Seconds()
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 

@@ -1,6 +1,7 @@
 package rest_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -42,6 +43,35 @@ func TestGetResult(t *testing.T) {
 	}
 	wantEqual(t, "a dead letter", lookUp(2, ""), wire.JobResult{State: wire.JobDeadLettered, JobID: a.messageID(2), Attempts: 1, Reason: "max_deliveries"})
 	wantEqual(t, "a waiting job", lookUp(3, ""), wire.JobResult{State: wire.JobPending, Phase: wire.PhaseQueued, JobID: a.messageID(3)})
+
+	ids := []string{a.messageID(3), a.messageID(2), "job-7", a.messageID(0)}
+	ended := get[wire.JobWait](t, a, "/v1/topics/done/results/wait?topic=orders&subscription=worker&wait=20&ids="+strings.Join(ids, ",")).Jobs
+	if len(ended) != 3 || ended[0].ID != "job-7" {
+		t.Fatalf("a wait: got %+v", ended)
+	}
+	wantError(t, "a malformed ID", ended[0].Error, queue.CodeInvalidArgument, "id")
+	wantEqual(t, "a wait", ended[1:], []wire.EndedJob{{ID: ids[3], Job: new(lookUp(0, ""))}, {ID: ids[1], Job: new(lookUp(2, ""))}})
+}
+
+func TestWaitReturnsLargeResultsInParts(t *testing.T) {
+	a := newAPI(t)
+	a.ok(t, nil, "PUT", "/v1/topics/done", `{}`)
+	a.enableLookups(t, billing, "done")
+	a.produce(t, `{},{},{},{},{}`)
+	var claimed wire.MessageList
+	a.ok(t, &claimed, "POST", billing+"/claims", `{"max_messages":5}`)
+	var ids []string
+	for _, m := range claimed.Messages {
+		a.ok(t, nil, "POST", billing+"/ack", fmt.Sprintf(`{"receipts":[%q],"results":[{"receipt":%[1]q,"body":%q}]}`, m.Receipt, strings.Repeat("x", 250_000)))
+		ids = append(ids, m.ID)
+	}
+	for _, want := range []int{4, 1} {
+		got := get[wire.JobWait](t, a, "/v1/topics/done/results/wait?topic=orders&subscription=billing&ids="+strings.Join(ids, ","))
+		if ended := got.Jobs; got.More != (want < len(ids)) || len(ended) != want || ended[0].ID != ids[0] || len(*ended[0].Job.Result.Body) != 250_000 {
+			t.Fatalf("got %d results, want %d; more: %t", len(got.Jobs), want, got.More)
+		}
+		ids = ids[want:]
+	}
 }
 
 func TestGetResultRejectsInvalidRequests(t *testing.T) {
@@ -54,7 +84,10 @@ func TestGetResultRejectsInvalidRequests(t *testing.T) {
 		id + "?subscription=billing":            "topic",
 		id + "?topic=a%20b&subscription=worker": "topic",
 		id + "?topic=orders&subscription=":      "subscription",
-		id + job + "&wait=21":                   "wait",
+		"wait" + job:                            "ids",
+		"wait" + job + "&ids=" + strings.Repeat(id+",", queue.MaxWaitIDs+1): "ids",
+		"wait" + job + "&waited=-1&ids=" + id:                               "waited",
+		id + job + "&wait=21":                                               "wait",
 	} {
 		got := a.do(t, "GET", orders+"/results/"+target, "").apiError()
 		wantError(t, target, &got, queue.CodeInvalidArgument, field)

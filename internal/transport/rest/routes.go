@@ -83,6 +83,9 @@ func endpoints() map[string]endpoint {
 		"getResult":   {handle: (*server).getResult},
 		"readRecords": {handle: (*server).readRecords},
 
+		"waitForResults": {handle: (*server).waitForResults},
+		"waitForJobs":    {handle: (*server).waitForJobs},
+
 		"getJob":    {handle: (*server).getJob},
 		"cancelJob": {handle: (*server).cancelJob, audit: "job cancelled"},
 		"retryJob":  {handle: (*server).retryJob, audit: "job retried"},

@@ -41,6 +41,24 @@ type JobResult struct {
 	Detail string `json:"detail,omitempty"`
 }
 
+// JobWait is the response to GET results/wait and GET jobs/wait.
+type JobWait struct {
+	// Jobs has the jobs that are no longer pending, or as many of them as fit.
+	Jobs []EndedJob `json:"jobs"`
+	// More means that Jobs is full, so that other jobs may have ended too.
+	More bool `json:"more,omitempty"`
+	// RetryAfter is how many seconds the client should pause before it asks for the other jobs again.
+	RetryAfter float64 `json:"retry_after,omitempty"`
+}
+
+// EndedJob has either the state of a job, or an error that concerns only its ID.
+type EndedJob struct {
+	// ID is as in the request.
+	ID    string     `json:"id"`
+	Job   *JobResult `json:"job,omitempty"`
+	Error *Error     `json:"error,omitempty"`
+}
+
 // The values of JobResult.State.
 const (
 	// JobPending means that the job is delayed, waiting or running.

@@ -179,9 +179,9 @@ func (fx *accessFixture) checkReader(topics ...string) {
 	for _, route := range httpapi.Routes() {
 		reads := route.Method == http.MethodGet || route.Operation == "follow" || route.Operation == "pollSegments" ||
 			strings.HasSuffix(route.Pattern, "/dry-run")
-		// getResult needs lookups, which this fixture lacks, so access_lookup_test.go checks its rights.
+		// The routes of results need lookups, which this fixture lacks, so access_lookup_test.go checks their rights.
 		reads = reads && !strings.Contains(route.Pattern, "/job") // the fixture has no job queue either
-		if want := reads && route.Operation != "metrics" && route.Operation != "getResult"; succeeded[route.Operation] != want && route.Operation != "openapi" {
+		if want := reads && route.Operation != "metrics" && !strings.Contains(route.Pattern, "/results/"); succeeded[route.Operation] != want && route.Operation != "openapi" {
 			fx.T.Errorf("%s as the reader: got success %t, want %t", route.Operation, !want, want)
 		}
 	}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"net/http"
+	"reflect"
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -23,10 +24,14 @@ func TestLookupShowsOnlyTheSubscriptionsOfItsResultTopic(t *testing.T) {
 			must(`POST %s/subscriptions/%s/ack {"receipts":[%q],"results":[{"receipt":%[3]q,"body":"for %[2]s"}]}`, jobs, subscription, receipt)
 		}
 		const lookUp = "GET /v1/topics/%s/results/%s?topic=%s&subscription=%s"
+		const waitFor = "GET /v1/topics/shop-b/results/wait?ids=%s&topic=payroll-a&subscription=%s"
 
 		got := decode[wire.JobResult](fx.T, fx.reader.must(lookUp, "shop-b", id, "payroll-a", "shared"))
 		if got.State != wire.JobSucceeded || *got.Result.Body != "for shared" {
 			fx.T.Errorf("the reader of the result topic got %+v", got)
+		}
+		if ended := decode[wire.JobWait](fx.T, fx.reader.must(waitFor, id, "shared")).Jobs; len(ended) != 1 || !reflect.DeepEqual(*ended[0].Job, got) {
+			fx.T.Errorf("the reader's wait got %+v, and its lookup %+v", ended, got)
 		}
 		if got := fx.reader.do(lookUp, "payroll-results", id, "payroll-a", "private"); got.status != http.StatusForbidden {
 			fx.T.Errorf("a hidden result topic: %v", got)
@@ -43,6 +48,9 @@ func TestLookupShowsOnlyTheSubscriptionsOfItsResultTopic(t *testing.T) {
 			for _, id := range []string{id, string(fx.firstSegment("payroll-a")) + "-99", "1700000000000-0123456789abcdef-0"} {
 				if got := fx.reader.do(lookUp, "shop-b", id, "payroll-a", subscription); got.status != missing.status || got.body != missing.body {
 					fx.T.Errorf("subscription %s, job %s: got %v, want %v as for a missing topic", subscription, id, got, missing)
+				}
+				if got := fx.reader.do(waitFor, id, subscription); got.status != missing.status || got.body != missing.body {
+					fx.T.Errorf("a wait in subscription %s for job %s: got %v, want %v as for a missing topic", subscription, id, got, missing)
 				}
 			}
 		}
