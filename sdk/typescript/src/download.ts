@@ -14,11 +14,16 @@ const RANGE_BYTES = 8 << 20;
 const READ_AHEAD_RANGES = 4;
 /** A write to a file has a fixed cost that would dominate with the network's small chunks. */
 const WRITE_BYTES = 1 << 20;
+/** The size up to which the network's chunks are gathered before they are processed, and the seconds that they may wait for that. */
+const GATHER_BYTES = 512 << 10;
+const GATHER_SECONDS = 0.05;
 /** A stream's chunks are copies, because the buffers of its ranges are reused. */
 const STREAM_CHUNK_BYTES = 256 << 10;
 
 /** Positions within the body. `end` is exclusive. */
 type Range = { start: number; end: number };
+/** With a `buffer`, each chunk is valid only until the next is requested. */
+type Read = { isParallel: boolean; signal?: AbortSignal; buffer?: Uint8Array };
 
 /** A store or a proxy has responded to a request for a range with the whole object. */
 class RangeIgnoredError extends Error {}
@@ -70,7 +75,7 @@ class Download {
     } catch (error) {
       if (!(error instanceof RangeIgnoredError)) throw error;
     }
-    for await (const chunk of this.#read({ start: position, end: size }, false, signal)) yield accept(chunk);
+    for await (const chunk of this.#read({ start: position, end: size }, { isParallel: false, signal })) yield accept(chunk);
   }
 
   #verify(crc: number): void {
@@ -86,9 +91,10 @@ class Download {
     const tasks = new TaskGroup(signal);
     const work = async (taskSignal: AbortSignal): Promise<void> => {
       const buffer = platform.allocate(Math.min(this.body.size, WRITE_BYTES));
+      const read = { isParallel: ranges.length > 1, signal: taskSignal, buffer: platform.allocate(Math.min(this.body.size, GATHER_BYTES)) };
       for (const [i, range] of remaining) {
         let position = range.start;
-        for await (const chunk of coalesce(this.#read(range, ranges.length > 1, taskSignal), buffer)) {
+        for await (const chunk of coalesce(this.#read(range, read), buffer)) {
           crcs[i] = crc32c(chunk, crcs[i]);
           await sink(chunk, position);
           position += chunk.length;
@@ -111,7 +117,7 @@ class Download {
       slot.failure = undefined;
       tasks.start(async (taskSignal) => {
         try {
-          for await (const chunk of this.#read({ start: slot.range.start + slot.filled, end: slot.range.end }, true, taskSignal)) {
+          for await (const chunk of this.#read({ start: slot.range.start + slot.filled, end: slot.range.end }, { isParallel: true, signal: taskSignal })) {
             slot.buffer.set(chunk, slot.filled);
             slot.filled += chunk.length;
             arrived.notify();
@@ -151,11 +157,11 @@ class Download {
   }
 
   /** Yields the bytes of a range. After a failure, it resumes where it has stopped. */
-  async *#read({ start, end }: Range, isParallel: boolean, signal?: AbortSignal): AsyncGenerator<Uint8Array, void> {
+  async *#read({ start, end }: Range, read: Read): AsyncGenerator<Uint8Array, void> {
     let position = start;
     let chunks: AsyncGenerator<Uint8Array, void> | undefined;
     const nextChunk = async (timeout: number): Promise<Uint8Array> => {
-      chunks ??= this.#readOnce({ start: position, end }, isParallel, timeout, signal);
+      chunks ??= this.#readOnce({ start: position, end }, read, timeout);
       try {
         return (await chunks.next()).value!;
       } catch (error) {
@@ -165,7 +171,7 @@ class Download {
     };
     try {
       while (position < end) {
-        const chunk = await retry(this.body.connection.retryFor, nextChunk, signal, this.#progress);
+        const chunk = await retry(this.body.connection.retryFor, nextChunk, read.signal, this.#progress);
         this.#progress.count++;
         position += chunk.length;
         yield chunk;
@@ -176,14 +182,14 @@ class Download {
   }
 
   /** Makes one attempt to read a range, with a new URL if the store rejects the known one. */
-  async *#readOnce(range: Range, isParallel: boolean, timeout: number, signal?: AbortSignal): AsyncGenerator<Uint8Array, void> {
+  async *#readOnce(range: Range, read: Read, timeout: number): AsyncGenerator<Uint8Array, void> {
     let rejected: Location | undefined;
     for (let renewals = 0; ; renewals++) {
-      const location = await this.body.locate(timeout, signal, rejected);
+      const location = await this.body.locate(timeout, read.signal, rejected);
       if (location instanceof Uint8Array) return yield location.subarray(range.start, range.end);
       validateFormat(location);
       try {
-        return yield* this.#get(location, range, isParallel, signal);
+        return yield* this.#get(location, range, read);
       } catch (error) {
         // After a 404, the body may have moved to another object.
         const mayHelp = isUrlRejected(error) ? renewals < MAX_RENEWALS : statusOf(error) === 404 && renewals === 0;
@@ -194,7 +200,7 @@ class Download {
   }
 
   /** Sends one GET, and yields exactly the bytes of the range or throws. */
-  async *#get(reference: Reference, range: Range, isParallel: boolean, signal?: AbortSignal): AsyncGenerator<Uint8Array, void> {
+  async *#get(reference: Reference, range: Range, { isParallel, signal, buffer }: Read): AsyncGenerator<Uint8Array, void> {
     const { connection } = this.body;
     const [first, length] = [reference.offset + range.start, range.end - range.start];
     const headers = { ...reference.headers, range: `bytes=${first}-${first + length - 1}` };
@@ -204,7 +210,8 @@ class Download {
     let isFinished = false;
     try {
       timer.start(connection.stallTimeout);
-      const { response, body } = await platform.get(target.url, { headers, signal: timer.signal, ...connection.transport }).catch(noResponse);
+      const gathering = buffer && { buffer, seconds: Math.min(GATHER_SECONDS, connection.stallTimeout / 10) };
+      const { response, body } = await platform.get(target.url, { headers, signal: timer.signal, ...connection.transport }, gathering).catch(noResponse);
       if (!response.ok) throw storeError(response, await response.text().catch(() => ""));
       const isPartial = validateResponse(response, first, length, body === undefined);
       if (!isPartial && isParallel) throw new RangeIgnoredError();

@@ -8,7 +8,8 @@ import { createRequire } from "node:module";
 import { hostname } from "node:os";
 import tls from "node:tls";
 import { nodeFiles } from "./node-files.js";
-import { type Authorities, type HttpRequest, platform, type PutBody, type Strings } from "./platform.js";
+import { gather } from "./node-gather.js";
+import { type Authorities, type Gathering, type HttpRequest, platform, type PutBody, type Strings } from "./platform.js";
 
 /** A body of up to this size is written whole before a proxy can close the connection. */
 export const SMALL_BODY_BYTES = 32 << 10;
@@ -44,12 +45,12 @@ export function useNodePlatform(entryPoint: string): void {
   const { put: webPut, get: webGet } = platform;
   platform.put = (url, request, body) =>
     request.fetch || (usesFetch(request) && body.whole instanceof Uint8Array) ? webPut(url, request, body) : nodePut(url, request, body);
-  platform.get = async (url, request) => {
-    if (!usesFetch(request)) return nodeGet(url, request);
+  platform.get = async (url, request, gathering) => {
+    if (!usesFetch(request)) return nodeGet(url, request, gathering);
     const { response } = await webGet(url, request);
     if (request.fetch || (response.headers.get("Content-Encoding") ?? "identity") === "identity") return { response };
     await response.body?.cancel();
-    return nodeGet(url, request);
+    return nodeGet(url, request, gathering);
   };
   platform.files = nodeFiles;
   platform.has32BitBlobs = true;
@@ -186,12 +187,12 @@ async function writeChunks(request: ClientRequest, body: PutBody): Promise<void>
   request.end();
 }
 
-async function nodeGet(url: string, options: HttpRequest): Promise<{ response: Response; body?: IncomingMessage }> {
+async function nodeGet(url: string, options: HttpRequest, gathering?: Gathering): Promise<{ response: Response; body?: AsyncIterable<Uint8Array> }> {
   const request = { ...options, headers: { ...IDENTITY, ...options.headers } };
   for (let redirects = 0; ; redirects++) {
     const incoming = await nodeRequest(url, request, (outgoing) => outgoing.end());
     const { statusCode: status = 500, headers } = incoming;
-    if (status < 300) return { response: new Response(null, { status, headers: headers as Strings }), body: incoming };
+    if (status < 300) return { response: new Response(null, { status, headers: headers as Strings }), body: gathering ? gather(incoming, gathering) : incoming };
     if (status >= 400 || !headers.location || redirects === MAX_REDIRECTS) return { response: toResponse(incoming) };
     incoming.resume();
     url = new URL(headers.location, url).href;

@@ -38,6 +38,9 @@ export interface PutBody {
   onSendingUnobserved(): void;
 }
 
+/** Lets a download pass on its bytes in `buffer`, where they may wait for more for `seconds`. A chunk is then valid only until the next is requested. */
+export type Gathering = { buffer: Uint8Array; seconds: number };
+
 /** Stores a chunk at a position within a body. The caller may then reuse the chunk. */
 export type Sink = (chunk: Uint8Array, position: number) => void | Promise<void>;
 /** Writes a whole body to a sink. */
@@ -60,7 +63,7 @@ interface Platform {
   /** Uploads to a presigned URL. */
   put(url: string, request: HttpRequest, body: PutBody): Promise<Response>;
   /** Downloads from a presigned URL. If there is a `body`, it replaces that of the response, which `fetch` may have decompressed. */
-  get(url: string, request: HttpRequest): Promise<{ response: Response; body?: AsyncIterable<Uint8Array> }>;
+  get(url: string, request: HttpRequest, gathering?: Gathering): Promise<{ response: Response; body?: AsyncIterable<Uint8Array> }>;
   /** Returns whether the application has installed a global dispatcher of undici since the SDK was loaded. */
   isDispatcherReplaced?(): boolean;
   createMd5(): { update(bytes: Uint8Array): unknown; digest(): Uint8Array };
