@@ -1,4 +1,4 @@
-// The entry point that Node.js itself loads. It adds undici, whose `request` takes much less CPU time than fetch for a small send.
+// The entry point that Node.js itself loads. It adds undici, whose `request` takes much less CPU time than fetch for a small request.
 //
 // Bundlers get node.ts, because an ES bundle cannot include undici without a shim for `require`. Jest gets node-require.ts, because
 // undici would run inside its sandbox, where it misses the mocks of a setup file and is subject to fake timers.
@@ -17,15 +17,15 @@ const originalDispatcher = getGlobalDispatcher();
 platform.isDispatcherReplaced = () => getGlobalDispatcher() !== originalDispatcher;
 
 platform.call = (url, request) => {
-  const isSmallPost = request.method === "POST" && (request.body?.length ?? 0) <= SMALL_BODY_BYTES;
-  return isSmallPost && !request.fetch && !request.ca && !isFetchReplaced() ? post(url, request) : platform.fetch(url, request);
+  const isSmall = (request.method === "GET" || request.method === "POST") && (request.body?.length ?? 0) <= SMALL_BODY_BYTES;
+  return isSmall && !request.fetch && !request.ca && !isFetchReplaced() ? dispatch(url, request) : platform.fetch(url, request);
 };
 
 /** Sends a request through the global dispatcher, and follows no redirects. */
-async function post(url: string, { headers: own, body, signal }: HttpRequest): Promise<ApiResponse> {
+async function dispatch(url: string, { method, headers: own, body, signal }: HttpRequest): Promise<ApiResponse> {
   const headers: Strings = { ...DEFAULT_HEADERS, ...Object.fromEntries(new Headers(own)) };
   delete headers.host; // fetch ignores it too
-  const response = await undiciRequest(url, { method: "POST", headers, body, signal });
+  const response = await undiciRequest(url, { method, headers, body, signal });
   const status = response.statusCode;
   const get = (name: string): string | null => response.headers[name.toLowerCase()]?.toString() ?? null;
   return { ok: status < 300, status, type: "basic", headers: { get }, text: () => readText(response) };

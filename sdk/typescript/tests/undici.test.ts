@@ -29,7 +29,7 @@ async function compare(t: TestContext, respond: Intercept, options: ClientOption
   return direct;
 }
 
-test("a small POST bypasses fetch, and instrumentation still sees it", async (t) => {
+test("a small POST and a GET bypass fetch, and instrumentation still sees them", async (t) => {
   const stacks: string[] = [];
   const record = (): void => void stacks.push(new Error().stack!);
   const limit = Error.stackTraceLimit;
@@ -40,7 +40,8 @@ test("a small POST bypasses fetch, and instrumentation still sees it", async (t)
     Error.stackTraceLimit = limit;
   });
   await compare(t, (_request, response) => response.end("{}"));
-  assert.deepEqual(stacks.map((stack) => /at post .*node-undici/.test(stack)), [true, false]);
+  await new Client(await proxy(t, (_request, response) => response.end("{}"))).call("GET", "/");
+  assert.deepEqual(stacks.map((stack) => /at dispatch .*node-undici/.test(stack)), [true, false, true]);
 });
 
 test("the server receives the same request as from fetch", async (t) => {
