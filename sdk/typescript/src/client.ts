@@ -5,8 +5,7 @@ import { cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
 import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
 import { isRetryable, JobCancelledError, type Results, toError, unexpectedResponse } from "./errors.js";
 import { TIMEOUT } from "./http.js";
-import { type Found, type JobQuery, type JobResult, LOOKUP_OPTIONS, type LookupOptions, Lookups } from "./lookup.js";
-import { WAIT_OPTIONS, waitForEnd, type WaitOptions } from "./lookup.js";
+import { type Found, type JobQuery, type JobResult, LOOKUP_OPTIONS, type LookupOptions, Lookups, WAIT_OPTIONS } from "./lookup.js";
 import { type Entry, type Message, toMessage } from "./messages.js";
 import { type Sent, validateOptions } from "./outgoing.js";
 import { truncateReason } from "./outcomes.js";
@@ -22,6 +21,7 @@ import { type Body, toSource } from "./sources.js";
 import { traceResult } from "./tracing.js";
 import { type PresignedUpload, UPLOAD_OPTIONS, UPLOAD_REQUEST, Uploader, type UploadOptions, type UploadRequest } from "./upload.js";
 import { BOOLEAN, encodeRequest, NAME, NUMBER, optional, type Rule, STRING, validate } from "./validate.js";
+import type { WaitOptions } from "./waiter.js";
 
 function pathPart(field: string, value: string): string {
   validate({ [field]: value }, { [field]: NAME });
@@ -42,8 +42,8 @@ function namedRoute(topic: string, name: string): string {
 }
 
 function jobQuery(topic: string, subscription: string, id: string, resultTopic?: string): JobQuery {
-  const job = pathPart("id", id);
-  return { topic, subscription, resultTopic, path: subscriptionRoute(topic, subscription), pathIn: (name) => `${route(name)}/results/${job}` };
+  validate({ id }, { id: NAME });
+  return { topic, subscription, resultTopic, path: subscriptionRoute(topic, subscription), resultsIn: (name) => `${route(name)}/results` };
 }
 
 function jobPath(job: JobReference): string {
@@ -78,6 +78,8 @@ function pollWait(path: string, body?: Json): number {
 export const connection = Symbol("connection");
 /** The key of a client's Uploader. The package does not export it. */
 export const uploader = Symbol("uploader");
+/** The key of a client's Lookups. The package does not export it. */
+export const lookups = Symbol("lookups");
 
 /** Sends requests to a Spillway server, or to one of several servers of the same deployment. */
 export class Client {
@@ -110,6 +112,11 @@ export class Client {
   /** @internal */
   get [uploader](): Uploader {
     return this.#uploader;
+  }
+
+  /** @internal */
+  get [lookups](): Lookups {
+    return this.#lookups;
   }
 
   /** Estimates the server's time from its latest response, to about a second. */
@@ -226,13 +233,13 @@ export class Client {
   /** Returns what has become of the job with the `id` or `delayed_id` that sending it returned. The subscription needs a `result_lookup`. */
   async getResult<T = unknown>(topic: string, subscription: string, id: string, options: LookupOptions = {}): Promise<JobResult<T>> {
     validateOptions("getResult", options, LOOKUP_OPTIONS);
-    return this.#toJobResult(await this.#lookups.get(jobQuery(topic, subscription, id, options.result_topic)), options);
+    return this.#toJobResult(await this.#lookups.get(jobQuery(topic, subscription, id, options.result_topic), id), options);
   }
 
   /** Works like `getResult`, but waits until the job has ended, with or without a result. It continues through outages. */
   async waitForResult<T = unknown>(topic: string, subscription: string, id: string, options: LookupOptions & WaitOptions = {}): Promise<JobResult<T>> {
     validateOptions("waitForResult", options, { ...LOOKUP_OPTIONS, ...WAIT_OPTIONS });
-    return this.#toJobResult(await this.#lookups.wait(jobQuery(topic, subscription, id, options.result_topic), id, options), options);
+    return this.#toJobResult(await this.#lookups.waitForResult(jobQuery(topic, subscription, id, options.result_topic), id, options), options);
   }
 
   /**
@@ -242,7 +249,7 @@ export class Client {
   async waitForEnd(topic: string, subscription: string, options: WaitOptions = {}): Promise<api.SubscriptionStatus> {
     validateOptions("waitForEnd", options, WAIT_OPTIONS);
     const subject = `the end (topic ${topic}, subscription ${subscription})`;
-    return waitForEnd(this.#connection, subscriptionRoute(topic, subscription), subject, options);
+    return this.#lookups.waitForEnd(subscriptionRoute(topic, subscription), subject, options);
   }
 
   /** Changes the given settings of a subscription. */

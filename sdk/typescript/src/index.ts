@@ -26,7 +26,7 @@ export {
 export { type CancelResult, Job, type JobState, type JobStatus, type RetryResult } from "./job.js";
 export { JobQueue, type JobQueueSettings } from "./job-queue.js";
 export { type LambdaContext, lambdaHandler } from "./lambda.js";
-export type { JobResult, LookupOptions, WaitOptions } from "./lookup.js";
+export type { JobResult, LookupOptions } from "./lookup.js";
 export type { Message } from "./messages.js";
 export { type Middleware, SKIP } from "./middleware.js";
 export { DeadLetter, Postpone, Retry } from "./outcomes.js";
@@ -45,4 +45,5 @@ export { useOpenTelemetry } from "./telemetry.js";
 export type { TriggerOptions } from "./trigger.js";
 export type { BatchResponse } from "./trigger-batch.js";
 export type { PresignedUpload, UploadOptions, UploadRequest } from "./upload.js";
+export type { WaitOptions } from "./waiter.js";
 export { type WebhookContext, WebhookHandler, type WebhookOptions } from "./webhook.js";

@@ -1,11 +1,12 @@
 // One job of a job queue, as its sender sees it.
 import { change } from "./changes.js";
-import { type Client, connection, jobRoute } from "./client.js";
+import { type Client, connection, jobRoute, lookups, route } from "./client.js";
 import { jobCancelled, SpillwayError, toError } from "./errors.js";
-import { type JobResult, LOOKUP_OPTIONS, type LookupOptions, WAIT_OPTIONS, waitForJob, type WaitOptions } from "./lookup.js";
+import { type JobResult, LOOKUP_OPTIONS, type LookupOptions, WAIT_OPTIONS } from "./lookup.js";
 import type { Message } from "./messages.js";
 import { validateOptions } from "./outgoing.js";
 import { abortable, type Bytes, platform } from "./platform.js";
+import type { WaitOptions } from "./waiter.js";
 
 export type JobState = JobResult["state"];
 
@@ -57,7 +58,8 @@ export class Job<R = unknown> {
   /** Waits until the job has ended in any way, and returns its status. Unlike `result`, it needs no right to read the results. */
   async wait(options: WaitOptions = {}): Promise<JobStatus> {
     validateOptions("wait", options, WAIT_OPTIONS);
-    return toStatus(await this.#known(waitForJob(this.#client[connection], this.#path, this.#subject, options)));
+    const { name } = this.#queue;
+    return toStatus(await this.#known(this.#client[lookups].waitForJob(name, route(name), this.id, options)));
   }
 
   /**

@@ -1,18 +1,15 @@
 // Looking up a job's result, and waiting for it or for the end of a subscription.
-import type { Connection } from "./connection.js";
+import type { Connection, RequestOptions } from "./connection.js";
 import { isRetryable, SpillwayError, toError } from "./errors.js";
-import { SETTINGS_MEDIA_TYPE, TIMEOUT } from "./http.js";
+import { SETTINGS_MEDIA_TYPE } from "./http.js";
 import type { Entry, Message } from "./messages.js";
 import { sleep, type Strings } from "./platform.js";
 import { backoffDelay, retry } from "./retry.js";
 import type { SubscriptionStatus } from "./schemas.js";
 import { UPLOAD_OPTIONS } from "./upload.js";
 import { BOOLEAN, NAME, optional } from "./validate.js";
+import { outageWarning, requestTimeout, secondsUntil, timeoutError, Waiter, type WaitOptions, type WaitResponse, type WaitSource } from "./waiter.js";
 
-/** The seconds of the longest long poll. */
-const MAX_WAIT = 20;
-/** The seconds that a request gets beyond its wait, even at the end of the timeout. */
-const MIN_MARGIN = 2;
 /** After these errors, the subscription may have another result topic by now. */
 const OUTDATED_CODES = ["result_lookup_disabled", "topic_not_found"];
 
@@ -47,52 +44,99 @@ export type LookupOptions = {
   download?: boolean;
 };
 
-export type WaitOptions = {
-  /** Seconds after which the wait fails with a WaitTimeoutError. By default there is no limit. */
-  timeout?: number;
-  signal?: AbortSignal;
-};
-
 export const LOOKUP_OPTIONS = { result_topic: optional(NAME), download: optional(BOOLEAN) };
 export const WAIT_OPTIONS = {
   timeout: optional(["a number of at least 0", (value) => typeof value === "number" && value >= 0]),
   signal: UPLOAD_OPTIONS.signal,
 };
 
-/** `path` is that of the subscription, and `pathIn` returns that of the job's result in a topic. */
-export type JobQuery = { topic: string; subscription: string; path: string; resultTopic?: string; pathIn(resultTopic: string): string };
+/** `path` is that of the subscription, and `resultsIn` returns that of the results in a topic. */
+export type JobQuery = { topic: string; subscription: string; path: string; resultTopic?: string; resultsIn(resultTopic: string): string };
 export type Found = Omit<JobResult, "result"> & { resultTopic: string; lookupPath: string; result?: Entry };
 
-/** Sends a GET request, of which the server may hold the response for `wait` seconds. */
-type Get = <T>(path: string, wait?: number, headers?: Strings) => Promise<T>;
+type Get = <T>(path: string, headers?: Strings) => Promise<T>;
 
-/** The lookups of one client. */
+function resultPath({ topic, subscription, resultsIn }: JobQuery, resultTopic: string, id: string): string {
+  return `${resultsIn(resultTopic)}/${encodeURIComponent(id)}?${new URLSearchParams({ topic, subscription })}`;
+}
+
+/** The lookups and waits of one client. */
 export class Lookups {
   /** The result topics, by the path of their subscription. */
   readonly #resultTopics = new Map<string, string>();
+  /** The waiters that have waits, by what their requests have in common. */
+  readonly #waiters = new Map<string, Waiter<unknown>>();
 
   constructor(readonly connection: Connection) {}
 
-  get(query: JobQuery): Promise<Found> {
-    const { connection } = this;
-    const get: Get = <T>(path: string, _wait?: number, headers?: Strings) =>
-      retry(connection.retryFor, async (timeout) => (await connection.send<T>("GET", path, undefined, { timeout, headers })).json);
-    return this.#request(query, get, 0);
-  }
-
-  wait(query: JobQuery, id: string, options: WaitOptions): Promise<Found> {
-    const subject = `the result of job ${id} (topic ${query.topic}, subscription ${query.subscription})`;
-    return pollUntil(this.connection, subject, options, async (get, remaining) => {
-      const found = await this.#request(query, get, Math.min(remaining, MAX_WAIT));
-      return found.state === "pending" ? undefined : found;
+  get(query: JobQuery, id: string): Promise<Found> {
+    const get: Get = (path, headers) => retry(this.connection.retryFor, (timeout) => this.#getOnce(path, { timeout, headers }));
+    return this.#inResultTopic(query, get, async (resultTopic) => {
+      const lookupPath = resultPath(query, resultTopic, id);
+      return { ...(await get<Found>(lookupPath)), resultTopic, lookupPath };
     });
   }
 
-  async #request({ topic, subscription, path, resultTopic, pathIn }: JobQuery, get: Get, wait: number): Promise<Found> {
-    const lookIn = async (name: string): Promise<Found> => {
-      const lookupPath = `${pathIn(name)}?${new URLSearchParams({ topic, subscription })}`;
-      return { ...(await get<Found>(wait > 0 ? `${lookupPath}&wait=${wait.toFixed(3)}` : lookupPath, wait)), resultTopic: name, lookupPath };
+  /** Works like `get`, but waits until the job has ended. */
+  waitForResult(query: JobQuery, id: string, options: WaitOptions): Promise<Found> {
+    const send: WaitSource<Found>["send"] = (parameters, request) => {
+      const get: Get = (path, headers) => this.#getOnce(path, { ...request, headers });
+      return this.#inResultTopic(query, get, async (resultTopic) => {
+        const response = await get<WaitResponse<Found>>(`${resultPath(query, resultTopic, "wait")}&${parameters}`);
+        for (const entry of response.jobs ?? []) {
+          if (entry.job) Object.assign(entry.job, { resultTopic, lookupPath: resultPath(query, resultTopic, entry.id) });
+        }
+        return response;
+      });
     };
+    const subject = (job: string): string => `the result of job ${job} (topic ${query.topic}, subscription ${query.subscription})`;
+    return this.#waiter(`${query.path} ${query.resultTopic ?? ""}`, { send, subject }).wait(id, options);
+  }
+
+  /** Waits until a job of the job queue at `path` has ended. */
+  waitForJob(queue: string, path: string, id: string, options: WaitOptions): Promise<JobResult> {
+    const send: WaitSource<JobResult>["send"] = (parameters, request) => this.#getOnce(`${path}/jobs/wait?${parameters}`, request);
+    return this.#waiter(path, { send, subject: (job) => `job ${job} of queue ${queue}` }).wait(id, options);
+  }
+
+  /** Polls the subscription at `path`. An outage does not end that, however short the client's `retry_for` is. */
+  async waitForEnd(path: string, subject: string, { timeout, signal }: WaitOptions): Promise<SubscriptionStatus> {
+    const deadline = performance.now() + 1000 * (timeout ?? Infinity);
+    let failure: SpillwayError | undefined;
+    for (let polls = 0; ; polls++) {
+      let nextAt = performance.now() + 1000 * backoffDelay(polls);
+      try {
+        const subscription = await this.#getOnce<SubscriptionStatus>(path, { signal, timeout: requestTimeout(deadline, 0) });
+        const { end, totals, completion } = subscription.status;
+        if (end && (!totals || completion)) return subscription; // the totals are final only when the end has been announced
+        failure = undefined;
+      } catch (error) {
+        signal?.throwIfAborted();
+        if (!isRetryable(error)) throw error;
+        if (!failure) this.connection.warn(outageWarning(subject, error));
+        failure = error;
+        nextAt = Math.max(nextAt, performance.now() + 1000 * error.retry_after);
+      }
+      if (secondsUntil(deadline) === 0) throw timeoutError(subject, timeout, failure);
+      await sleep(secondsUntil(Math.min(nextAt, deadline)), signal);
+    }
+  }
+
+  #waiter<T>(key: string, source: Pick<WaitSource<T>, "send" | "subject">): Waiter<T> {
+    let waiter = this.#waiters.get(key) as Waiter<T> | undefined;
+    if (!waiter) {
+      waiter = new Waiter({ ...source, warn: (text) => this.connection.warn(text), onIdle: () => this.#waiters.delete(key) });
+      this.#waiters.set(key, waiter);
+    }
+    return waiter;
+  }
+
+  async #getOnce<T>(path: string, options: RequestOptions): Promise<T> {
+    return (await this.connection.send<T>("GET", path, undefined, options)).json;
+  }
+
+  /** Calls `lookIn` with the subscription's result topic, which `get` reads if it is unknown or outdated. */
+  async #inResultTopic<T>({ topic, subscription, path, resultTopic }: JobQuery, get: Get, lookIn: (resultTopic: string) => Promise<T>): Promise<T> {
     if (resultTopic) return lookIn(resultTopic);
     const remembered = this.#resultTopics.get(path);
     try {
@@ -101,62 +145,9 @@ export class Lookups {
       if (!(error instanceof SpillwayError && OUTDATED_CODES.includes(error.code))) throw error;
       this.#resultTopics.delete(path);
     }
-    const current = (await get<SubscriptionStatus>(path, 0, { accept: SETTINGS_MEDIA_TYPE })).config.result_topic;
+    const current = (await get<SubscriptionStatus>(path, { accept: SETTINGS_MEDIA_TYPE })).config.result_topic;
     if (!current) throw toError({ code: "result_lookup_disabled", message: `subscription ${subscription} of topic ${topic} has no result_topic` });
     this.#resultTopics.set(path, current);
     return lookIn(current);
-  }
-}
-
-/** Waits until the job at `path`, in a job queue, has ended. */
-export function waitForJob(connection: Connection, path: string, subject: string, options: WaitOptions): Promise<JobResult> {
-  return pollUntil(connection, subject, options, async (get, remaining) => {
-    const wait = Math.min(remaining, MAX_WAIT);
-    const job = await get<JobResult>(`${path}?wait=${wait.toFixed(3)}`, wait);
-    return job.state === "pending" ? undefined : job;
-  });
-}
-
-export function waitForEnd(connection: Connection, path: string, subject: string, options: WaitOptions): Promise<SubscriptionStatus> {
-  return pollUntil(connection, subject, options, async (get) => {
-    const subscription = await get<SubscriptionStatus>(path);
-    const { end, totals, completion } = subscription.status;
-    return end && (!totals || completion) ? subscription : undefined; // the totals are final only when the end has been announced
-  });
-}
-
-const secondsUntil = (time: number): number => Math.max(time - performance.now(), 0) / 1000;
-
-/** Returns the first value of `poll` other than undefined. An outage does not end it, however short the client's `retry_for` is. */
-async function pollUntil<T>(
-  connection: Connection,
-  subject: string,
-  { timeout, signal }: WaitOptions,
-  poll: (get: Get, remaining: number) => Promise<T | undefined>,
-): Promise<T> {
-  const deadline = performance.now() + 1000 * (timeout ?? Infinity);
-  const get: Get = async <R>(path: string, wait = 0, headers?: Strings) => {
-    const options = { signal, headers, timeout: Math.min(Math.max(secondsUntil(deadline), wait + MIN_MARGIN), TIMEOUT) };
-    return (await connection.send<R>("GET", path, undefined, options)).json;
-  };
-  let failure: SpillwayError | undefined;
-  for (let polls = 0; ; polls++) {
-    let nextAt = performance.now() + 1000 * backoffDelay(polls); // a long poll has usually taken longer than this already
-    try {
-      const value = await poll(get, secondsUntil(deadline));
-      if (value !== undefined) return value;
-      failure = undefined;
-    } catch (error) {
-      signal?.throwIfAborted();
-      if (!isRetryable(error)) throw error;
-      if (!failure) connection.warn(`waiting for ${subject} failed and is being retried: ${error.message}`);
-      failure = error;
-      nextAt = Math.max(nextAt, performance.now() + 1000 * error.retry_after);
-    }
-    if (secondsUntil(deadline) === 0) {
-      const last = failure ? `; the last request failed with ${failure.message}` : "";
-      throw Object.assign(toError({ code: "wait_timeout", message: `waiting for ${subject} timed out after ${timeout} s${last}` }), { cause: failure });
-    }
-    await sleep(secondsUntil(Math.min(nextAt, deadline)), signal);
   }
 }

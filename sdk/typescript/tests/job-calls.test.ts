@@ -6,6 +6,7 @@ import { refusal, scripted } from "./job-support.js";
 
 const QUEUE = { name: "videos", subscription: "workers", result_topic: "videos.results" };
 const LOOKUP = "GET videos.results/results/j?topic=videos&subscription=workers";
+const WAIT = "GET videos.results/results/wait?topic=videos&subscription=workers&ids=j&wait=20";
 const REFERENCE = { topic: "videos", subscription: "workers", receipt: "r" };
 const created_at = "2027-01-01T00:00:00.000Z";
 
@@ -49,26 +50,28 @@ test("a status has its key, its error and its due time in usable forms", async (
   assert.deepEqual(requests, ["GET videos/jobs/j", "GET videos/jobs/j"]);
 });
 
-const pending = () => [{ state: "pending" }, refusal(503, "unavailable", true)];
+const pending = () => [{ jobs: [] }, refusal(503, "unavailable", true)];
+const ended = (job: object) => ({ jobs: [{ id: "j", job }] });
+const withoutAges = (requests: string[]): string[] => requests.map((request) => request.replace(/&waited=.*/, ""));
 
 test("both waits continue through pending states and outages", async () => {
   const succeeded = { state: "succeeded", result: { id: "r", body: '{"é":1}', created_at } };
-  const { job, requests } = await jobWith(...pending(), succeeded, ...pending(), { state: "succeeded", attempts: 1 });
+  const { job, requests } = await jobWith(...pending(), ended(succeeded), ...pending(), ended({ state: "succeeded", attempts: 1 }));
   const result = await job.result();
   assert.deepEqual([result?.json(), result?.text()], [{ é: 1 }, '{"é":1}']);
   assert.deepEqual(await job.wait(), { state: "succeeded", attempts: 1 });
-  assert.deepEqual(requests, [...Array(3).fill(`${LOOKUP}&wait=20.000`), ...Array(3).fill("GET videos/jobs/j?wait=20.000")]);
+  assert.deepEqual(withoutAges(requests), [...Array(3).fill(WAIT), ...Array(3).fill("GET videos/jobs/wait?ids=j&wait=20")]);
 });
 
 test("a job without a result is told apart from one whose outcome is unknown", async () => {
   const { job } = await jobWith(
-    { state: "finished" },
-    { state: "finished", detail: "it has expired" },
+    ended({ state: "finished" }),
+    ended({ state: "finished", detail: "it has expired" }),
+    { jobs: [{ id: "j", error: { code: "message_not_found", message: "no such job" } }] },
     refusal(404, "message_not_found"),
-    refusal(404, "message_not_found"),
-    { state: "dead_lettered", reason: "broken", attempts: 5 },
-    { state: "cancelled" },
-    { state: "pending" },
+    ended({ state: "dead_lettered", reason: "broken", attempts: 5 }),
+    ended({ state: "cancelled" }),
+    { jobs: [] },
   );
   assert.equal(await job.result(), undefined);
   await assert.rejects(job.result(), (error) => error instanceof JobUnknownError && /it has expired/.test(error.message));
@@ -85,9 +88,9 @@ const found = (url: string, expires_at: string) => ({
 });
 
 test("the URL of a result is renewed by its lookup, which moves no body", async () => {
-  const { job, requests } = await jobWith(found("http://fake.invalid/old", "2000-01-01T00:00:00Z"), found("http://fake.invalid/new", "2999-01-01T00:00:00Z"));
+  const { job, requests } = await jobWith(ended(found("http://fake.invalid/old", "2000-01-01T00:00:00Z")), found("http://fake.invalid/new", "2999-01-01T00:00:00Z"));
   assert.equal(await (await job.result())?.url(), "http://fake.invalid/new");
-  assert.deepEqual(requests, [`${LOOKUP}&wait=20.000`, LOOKUP]);
+  assert.deepEqual(withoutAges(requests), [WAIT, LOOKUP]);
 });
 
 const lost = () => refusal(504, "outcome_unknown", true);

@@ -23,7 +23,7 @@ export function scripted(...responses: (Fields | Response)[]) {
 }
 
 /** Lets the SDK finish whatever needs no timer. */
-async function settle(): Promise<void> {
+export async function settle(): Promise<void> {
   for (let i = 0; i < 10; i++) await nextTurn();
 }
 

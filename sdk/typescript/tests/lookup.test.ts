@@ -78,11 +78,15 @@ test("a wait survives an outage that outlasts retry_for", LIMIT, async (t) => {
   assert.deepEqual([outage.requests, logged.length], [0, 1]);
 });
 
-test("a wait takes as many long polls as it needs", LIMIT, async (t) => {
-  const [states, paths] = [["pending", "pending", "finished"], [] as string[]];
-  const url = await proxy(t, (request, response) => response.end(JSON.stringify({ state: states[paths.push(request.url!) - 1] })));
-  assert.deepEqual(await new Client(url).waitForResult("t", "s", "id", { result_topic: "r", timeout: 3600 }), { state: "finished" });
-  assert.deepEqual(paths, Array(3).fill("/v1/topics/r/results/id?topic=t&subscription=s&wait=20.000"));
+test("concurrent waits share a request, and each gets its own outcome", LIMIT, async (t) => {
+  const { client, sender, topic, results, paths, send, work } = await setUpLookups(t);
+  const ids = await Promise.all(Array.from({ length: 150 }, (_, i) => send(`job ${i}`)));
+  work();
+  const jobs = await Promise.all(ids.map((id) => client.waitForResult(topic, "s", id)));
+  assert.deepEqual(jobs.map(({ result }) => result?.text()), ids.map((_, i) => `JOB ${i}`));
+  const outcome = (id: string) => sender.waitForResult(topic, "s", id, { result_topic: results }).then(({ state }) => state, ({ code }) => code);
+  const outcomes = await Promise.all(["no-id", "0000000000000000-7", ...ids].map(outcome));
+  assert.deepEqual([outcomes, paths.length], [["invalid_argument", "message_not_found", ...ids.map(() => "succeeded")], 1]);
 });
 
 test("a wait ends with its timeout or its signal", LIMIT, async (t) => {
