@@ -12,8 +12,6 @@ import type { ClaimedEntry, Subscription } from "./subscription.js";
 import { traceSettle } from "./tracing.js";
 
 const MAX_PIGGYBACKED_ACKS = 100;
-/** How many milliseconds `flushAcksSoon` waits for more acks. */
-const ACK_LINGER = 20;
 /** How many milliseconds a postponement waits for others to share its request. */
 const POSTPONE_LINGER = 20;
 // A postponement may be lengthened by this fraction of its delay, up to these seconds, so that it can share a request.
@@ -218,9 +216,10 @@ export class Claims {
     };
   }
 
-  /** Sends the queued acks before they are due, for when no claim request is expected. */
-  flushAcksSoon(): void {
-    this.#ackTimer ??= setTimeout(() => this.#flushAcks(), ACK_LINGER);
+  /** Sends the queued acks before they are due, for when no claim request is expected. They wait `linger` milliseconds for more. */
+  flushAcksSoon(linger: number): void {
+    if (linger === 0) this.#flushAcks();
+    else this.#ackTimer ??= setTimeout(() => this.#flushAcks(), linger);
   }
 
   /**

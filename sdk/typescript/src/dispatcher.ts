@@ -17,6 +17,10 @@ import { Condition, waitAtMost } from "./waiting.js";
 
 const SERVER_MAX_MESSAGES = 10_000;
 
+/** How many milliseconds an ack that no claim request can carry waits for others, normally and if a caller may be waiting for it. */
+const ACK_LINGER = 20;
+const AWAITED_ACK_LINGER = 5;
+
 // These durations are in seconds.
 /** How long a claim request waits for fast handlers, so that it can carry their acks. */
 const CLAIM_LINGER = 0.02;
@@ -51,6 +55,8 @@ export class Dispatcher<T> implements PoolMember, Participant {
   readonly #slowReleases = new Set<Job>();
   readonly #changed = new Condition();
   #finishedJobs = 0;
+  /** Whether the latest handler that has succeeded has returned a result. No claim request can carry such an ack. */
+  #hasResults = false;
   #pendingGiveBacks = 0;
   /** The milliseconds between two calls of #maintain. A longer gap shows that the event loop was blocked. */
   readonly #tickInterval: number;
@@ -275,7 +281,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
   #waitForFastHandlers(wasClaimFull: boolean): Promise<unknown> {
     const now = performance.now();
     // After a full claim the server has more messages, so free slots matter more than one request, unless requests cost money.
-    let linger = wasClaimFull ? 0 : 1000 * CLAIM_LINGER;
+    let linger = wasClaimFull || this.#hasResults ? 0 : 1000 * CLAIM_LINGER;
     if (this.#schedule.isMetered) linger = this.#sizer.horizon / 2;
     const estimate = this.#sizer.estimate(now);
     if (estimate === 0 || estimate > linger) linger = 0;
@@ -299,11 +305,10 @@ export class Dispatcher<T> implements PoolMember, Participant {
     job.hasReturned = true;
     if (outcome === "handled" && !job.isAbandoned) {
       this.#claims.ack(claim, job.startedAt + this.#sizer.horizon);
-      if (this.#poller.isPolling || this.#isStopping) this.#claims.flushAcksSoon();
-      if (claim.result) {
-        const stored = this.#processor.storeResult(claim).finally(() => this.#onResultSettled());
-        if (group.claims.length > 0) await this.#storeBeforeFollowers(stored, group);
-      }
+      this.#hasResults = claim.result !== undefined;
+      const stored = claim.result && this.#processor.storeResult(claim).finally(() => this.#onResultSettled());
+      if (this.#poller.isPolling || this.#isStopping) this.#claims.flushAcksSoon(this.#ackLinger(claim));
+      if (stored && group.claims.length > 0) await this.#storeBeforeFollowers(stored, group);
     } else {
       job.failedAt = performance.now();
       this.#changed.notify(); // the deadline of a stop starts now, and covers the release
@@ -327,6 +332,12 @@ export class Dispatcher<T> implements PoolMember, Participant {
     this.#finishedJobs++;
     this.#backlog.finish(group);
     this.#fillSlots();
+  }
+
+  /** Returns how long the ack of a job that still has its slot waits for those of other handlers. */
+  #ackLinger({ result, features }: Claim): number {
+    if (!(result || features.jobs) || this.#schedule.isMetered) return ACK_LINGER;
+    return this.#jobs.size > 1 || this.hasReady ? AWAITED_ACK_LINGER : 0;
   }
 
   /** The server may yet refuse a result, and the later messages of its key must not overtake it then. */

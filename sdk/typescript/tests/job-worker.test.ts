@@ -374,3 +374,14 @@ test("the test helpers know progress, checkpoints, return values and cancels", a
   let runs = 0;
   assert.deepEqual([await runHandler(() => runs++, message), runs], [{ action: "cancelled" }, 0]);
 });
+
+for (const [outcome, value] of [["a result", "done"], ["no result", undefined]]) {
+  test(`the last job to end with ${outcome} is acknowledged at once while a poll is open, with those before it`, async (t) => {
+    const { work, pass, running } = fakeQueue(t, LAMBDA, ["a", "b"]);
+    await work({ concurrency: 3 });
+    running.a.finish(value);
+    assert.deepEqual(await pass(0), []);
+    running.b.finish(value);
+    assert.deepEqual((await pass(0)).map(([action, { receipts }]) => [action, receipts]), [["ack", ["a", "b"]]]);
+  });
+}
