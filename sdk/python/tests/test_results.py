@@ -108,6 +108,22 @@ class ConsumerResults(ResultSupport, TriggerSupport):
         await self.consume(echo)
         self.assertEqual([len(ack["results"]) for ack in self.proxy.bodies("ack")], [8])
 
+    async def test_result_waits_neither_for_a_claim_nor_for_a_slow_handler(self) -> None:
+        self.assume_fast_handlers()
+        self.enterContext(patch("spillway.claims.ACK_WAIT_BUSY", 600))
+        self.enterContext(
+            patch("spillway.dispatch.Dispatcher._needs_messages", lambda _: not self.proxy.bodies("claims"))
+        )
+        await self.jobs("quick", "slow")
+
+        async def handle(message: Message) -> bytes:
+            await self.until(lambda: message.body == b"quick" or self.proxy.bodies("ack"))
+            return message.body
+
+        async with self.running(handle, concurrency=2):
+            await self.until(lambda: len(self.proxy.bodies("ack")) == 2)
+        self.assertEqual([len(ack["results"]) for ack in self.proxy.bodies("ack")], [1, 1])
+
     async def test_requests_are_split_to_fit_into_lambda(self) -> None:
         await self.jobs(*"abcdefg")
         started = []

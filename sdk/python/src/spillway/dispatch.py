@@ -354,6 +354,11 @@ class Dispatcher:
             self._isolated = delivery
 
     def _flush_last_acks(self) -> None:
+        """Is called when a slot finds no message to handle."""
+        if (
+            not self.claims.is_metered
+        ):  # callers may be waiting, and results that end during this request share the next
+            self.claims.results.flush()
         if not self._worker_count and self.claims.open_poll and self.claims.has_queued_acks():
             self.claims.flush_acks()  # no other claim or ack will follow soon
 

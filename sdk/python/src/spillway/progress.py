@@ -42,7 +42,7 @@ class Reporter:
         for delivery in deliveries:
             delivery.reporter = self
         if deliveries and CANCEL_POLL in deliveries[0].features:
-            self._wake()
+            self._start()  # a thread that is waiting wakes up before these jobs need a check
 
     def report(self, delivery: Delivery, value: bytes) -> None:
         """Replaces a job's unsent progress. It does not wait for the network."""
@@ -97,10 +97,13 @@ class Reporter:
             self._sending.release()
 
     def _wake(self) -> None:
+        self._wakeup.set()
+        self._start()
+
+    def _start(self) -> None:
         with self._lock:
             needs_thread, self._has_thread = not self._has_thread, True
         if not needs_thread:
-            self._wakeup.set()
             return
         try:
             start_thread(self._loop)
