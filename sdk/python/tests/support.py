@@ -204,10 +204,11 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
         timeouts: dict[str, list[float]] = {}
         build = Request.build
 
-        def record(request: Request, content: bytes | None) -> object:
-            built = build(request, content)
-            timeouts.setdefault(built.url.path.rpartition("/")[2], []).append(built.extensions["timeout"]["read"])
-            return built
+        def record(request: Request) -> object:
+            site, built = build(request)
+            action = request.url.partition("?")[0].rpartition("/")[2]
+            timeouts.setdefault(action, []).append(built.extensions["timeout"]["read"])
+            return site, built
 
         self.enterContext(patch.object(Request, "build", record))
         return timeouts

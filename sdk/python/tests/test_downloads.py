@@ -20,7 +20,7 @@ import httpx
 from google_crc32c import value as crc32c
 
 from spillway import Message, SpillwayError
-from spillway.runtime import RECEIVE_BYTES
+from spillway.connections import RECEIVE_BYTES
 from spillway.testing import make_message, run_handler
 from support import ProxyHandler, Reply, both_flavors, flip_bit, json_reply, s3_failure
 

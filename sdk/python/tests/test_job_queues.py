@@ -144,7 +144,8 @@ class Submitting(JobQueueSupport):
     async def test_outcome_that_is_no_longer_kept_is_unknown(self) -> None:
         await self.open()
         job = await self.submit()
-        self.proxy.intercept = lambda *_: json_reply({"state": "finished", "detail": "the job has expired"})
+        ended = {"id": job.id, "job": {"state": "finished", "detail": "the job has expired"}}
+        self.proxy.intercept = lambda *_: json_reply({"jobs": [ended]})
         with self.assertRaisesRegex(JobUnknownError, "has expired"):
             await self.own(job).result()
 

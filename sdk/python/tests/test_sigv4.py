@@ -4,14 +4,16 @@ import asyncio
 import os
 import re
 import unittest
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from threading import Event
 from unittest.mock import patch
 
-import httpx
 from botocore.credentials import RefreshableCredentials
 
 from spillway import AsyncClient, Client, Consumer, Credentials, Producer, SigV4, SpillwayError
+from spillway.runtime import Request
+from spillway.urls import split_url
 
 PROXY = os.environ["SPILLWAY_IAM_ENDPOINT"]
 FUNCTION_URL = "https://abc.lambda-url.eu-north-1.on.aws/"
@@ -27,19 +29,17 @@ class SigV4Test(unittest.TestCase):
         self.sent: list[str] = []  # for each request, the access key, or else the Authorization header
         environment = {"AWS_ACCESS_KEY_ID": "env", "AWS_SECRET_ACCESS_KEY": "secret/env", "AWS_REGION": "us-east-2"}
         self.enterContext(patch.dict(os.environ, environment | {"AWS_SESSION_TOKEN": "token/env"}, clear=True))
-        send, send_async = httpx.HTTPTransport.handle_request, httpx.AsyncHTTPTransport.handle_async_request
-        self.enterContext(patch("httpx.HTTPTransport.handle_request", lambda t, r: send(t, self.to_proxy(r))))
-        self.enterContext(
-            patch("httpx.AsyncHTTPTransport.handle_async_request", lambda t, r: send_async(t, self.to_proxy(r)))
-        )
+        build = Request.build
+        self.enterContext(patch.object(Request, "build", lambda request: build(self.to_proxy(request))))
 
-    def to_proxy(self, request: httpx.Request) -> httpx.Request:
-        self.sent.append(re.sub(r".*Credential=(\w+)/.*", r"\1", request.headers.get("Authorization", "")))
-        if request.url.scheme == "https":
-            request.headers["X-Test-Host"] = request.headers["Host"]
-        request.url = httpx.URL(PROXY).copy_with(raw_path=request.url.raw_path)
-        request.headers["Host"] = request.url.netloc.decode()
-        return request
+    def to_proxy(self, request: Request) -> Request:
+        headers = {name.title(): value for name, value in request.headers.items()}
+        self.sent.append(re.sub(r".*Credential=(\w+)/.*", r"\1", headers.get("Authorization", "")))
+        site, target = split_url(request.url)
+        host = headers.pop("Host", site.authority)
+        if site.scheme == "https":
+            headers["X-Test-Host"] = host
+        return replace(request, url=PROXY + target, headers=headers)
 
     def test_async_client_signs_without_blocking_the_loop(self) -> None:
         asked, loop_has_run = Event(), Event()

@@ -2,15 +2,11 @@
 
 import asyncio
 import pickle
-import unittest
-from collections import Counter
 from datetime import timedelta
 from unittest.mock import patch
 
-import httpx
-
-from spillway import AsyncClient, ConflictError, DeadLetter, Message, NotFoundError, Result, WaitTimeoutError
-from support import ENDPOINT, Awaited, both_flavors, json_reply
+from spillway import ConflictError, DeadLetter, Message, NotFoundError, Result, WaitTimeoutError
+from support import Awaited, both_flavors, json_reply
 
 LARGE = bytes(33 << 20)  # a server returns a body of up to 32 MiB inline
 
@@ -62,6 +58,16 @@ class Waiting:
         self.assertTrue(job.result.body == LARGE)
         self.assertEqual(self.proxy.seen[-1][0], "object")
 
+    async def test_each_caller_downloads_a_large_result_itself(self) -> None:
+        await self.subscribe()
+        id = await self.send("large")
+        waits = asyncio.gather(*[self.admin.wait_for_result(self.topic, "s", id, download=False) for _ in range(2)])
+        async with self.running(handle):
+            jobs = await waits
+        self.proxy.seen.clear()
+        self.assertTrue(all(job.result.body == LARGE for job in jobs))
+        self.assertEqual([action for action, _, _ in self.proxy.seen], ["object"] * 2 * 5)
+
     async def test_changed_result_topic_is_read_again(self) -> None:
         await self.subscribe()
         id = await self.send("good")
@@ -70,12 +76,18 @@ class Waiting:
         await self.admin.update_subscription(self.topic, "s", result_topic=f"{self.topic}.other")
         self.assertEqual((await self.admin.get_result(self.topic, "s", id)).state, "pending")
         self.assertIn(".other/results/", self.lookups()[-1])
+        await self.admin.update_subscription(self.topic, "s", result_topic=self.results)
+        with self.assertRaises(WaitTimeoutError):
+            await self.admin.wait_for_result(self.topic, "s", id, timeout=0)
+        self.assertIn(".results/results/wait", self.lookups()[-1])
 
     async def test_wait_outlasts_long_polls_and_outages(self) -> None:
         await self.subscribe()
         id = await self.send("good")
-        self.enterContext(patch("spillway.waiting.MAX_WAIT", 0.01))
-        self.proxy.intercept = lambda action, _: (502, {}, b"") if action == id and len(self.lookups()) <= 2 else None
+        self.enterContext(patch("spillway.waiter.MAX_WAIT", 0.01))
+        self.proxy.intercept = lambda action, _: (
+            (502, {}, b"") if action == "wait" and len(self.lookups()) <= 2 else None
+        )
         client = Awaited(self.connect(self.proxy.url, retry_for=0))
         with self.assertLogs("spillway") as logs:
             waiting = asyncio.create_task(client.wait_for_result(self.topic, "s", id, timeout=60))
@@ -123,26 +135,6 @@ class Waiting:
         self.proxy.intercept = lambda *_: json_reply({"status": statuses.pop(0)})
         self.assertIn("completion", (await self.admin.wait_for_end(self.topic, "s", 60))["status"])
         self.assertEqual(await self.admin.wait_for_end(self.topic, "s", 60), {"status": {"end": True}})
-
-
-class ManyWaits(unittest.IsolatedAsyncioTestCase):
-    async def test_waits_are_spread_over_small_pools_which_are_closed_afterwards(self) -> None:
-        pools, all_waiting = Counter(), asyncio.Event()
-
-        async def respond(pool: object, _: httpx.Request) -> httpx.Response:
-            pools[pool] += 1
-            if pools.total() == 100:
-                all_waiting.set()
-            await all_waiting.wait()
-            return httpx.Response(200, json={"state": "finished"})
-
-        self.enterContext(patch("httpx.AsyncHTTPTransport.handle_async_request", respond))
-        close = self.enterContext(patch("httpx.AsyncHTTPTransport.aclose"))
-        client = AsyncClient(ENDPOINT)
-        await asyncio.gather(*[client.wait_for_result("t", "s", str(job), "results") for job in range(100)])
-        self.assertEqual(sorted(pools.values()), [4, 32, 32, 32])
-        await client.get_result("t", "s", "0", "results")
-        self.assertEqual((len(pools), close.await_count), (4, 3))
 
 
 ThreadedWaiting, AsyncWaiting = both_flavors(Waiting)

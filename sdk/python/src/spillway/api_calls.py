@@ -57,7 +57,7 @@ from .types import (
     TriggerConfig,
 )
 from .uploads import OnProgress, UploadedObject
-from .waiting import JobResult, Lookup, wait_for_end
+from .waiting import JobResult, Lookup, Results, wait_for_end
 
 
 class AsyncClient(BaseClient):
@@ -72,7 +72,7 @@ class AsyncClient(BaseClient):
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Stops the readers that are following a topic, and closes the kept-alive connections."""
+        """Ends the waits for jobs and the readers that follow a topic, and closes the kept-alive connections."""
         for stop in self._on_close.copy():
             stop()
         await self._runtime.close()
@@ -178,7 +178,7 @@ class AsyncClient(BaseClient):
         The subscription needs a `result_lookup`. Without `result_topic`, the client reads it from the subscription
         once. With `download=False`, a large result is downloaded only when it is read.
         """
-        return await Lookup(self, topic, subscription, id, result_topic, download).get()
+        return await Lookup(self, Results(topic, subscription, result_topic), id, download).get()
 
     async def wait_for_result(
         self,
@@ -194,7 +194,7 @@ class AsyncClient(BaseClient):
 
         It continues through outages, and raises WaitTimeoutError after `timeout`. None is no limit.
         """
-        return await Lookup(self, topic, subscription, id, result_topic, download).wait(timeout)
+        return await Lookup(self, Results(topic, subscription, result_topic), id, download).wait(timeout)
 
     async def wait_for_end(
         self, topic: str, subscription: str, timeout: float | timedelta | None = None

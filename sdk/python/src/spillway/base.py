@@ -15,10 +15,11 @@ from dataclasses import KW_ONLY, dataclass, field, fields
 from datetime import timedelta
 from email.utils import parsedate_to_datetime
 from typing import Any, ClassVar
-from urllib.parse import parse_qs, quote, unquote, urlencode
+from urllib.parse import quote, unquote, urlencode, urlsplit
 
-import httpx
+import httpcore
 
+from .connections import default_tls
 from .encoding import encode_request
 from .endpoints import DEPLOYMENT_HEADER, Endpoints
 from .errors import (
@@ -31,11 +32,12 @@ from .errors import (
     new_error,
     response_error,
 )
-from .runtime import REQUEST_TIMEOUT, Asyncio, Request, Response, Runtime, Threads, default_tls
+from .runtime import REQUEST_TIMEOUT, Abort, Asyncio, Headers, Request, Response, Runtime, Threads
 from .sigv4 import CredentialsError, SigV4, detect
 from .times import to_seconds
 from .transfer_slots import TransferState
 from .types import Json
+from .urls import split_url
 
 log = logging.getLogger("spillway")
 PROBE_TIMEOUT = 2
@@ -48,6 +50,15 @@ MAX_CONSUMER_NAME = 128
 MAX_PAGE_SIZE = 1000
 CONSUMER_ACTIONS = ("/claims", "/ack", "/release", "/extend")
 SETTINGS_MEDIA_TYPE = "application/vnd.spillway.settings+json"  # the server then does not count the backlog
+UNSENT_ERRORS = (httpcore.ConnectError, httpcore.ConnectTimeout, httpcore.PoolTimeout)
+TRANSPORT_ERRORS = (
+    httpcore.NetworkError,
+    httpcore.ProtocolError,
+    httpcore.ProxyError,
+    httpcore.TimeoutException,
+    httpcore.UnsupportedProtocol,
+    ssl.SSLError,
+)
 RetryHook = Callable[[SpillwayError], None]
 
 
@@ -62,11 +73,12 @@ class Call:
     headers: dict[str, str] = field(default_factory=dict)
     uncertain: set[str] = field(default_factory=set)  # the addresses at which a failed attempt may have taken effect
     address: str = ""  # where the request was last sent
+    abort: Abort = field(default_factory=Abort)
 
     def wait(self) -> float:
         """Returns how long the server may hold the request as a long poll."""
-        if values := parse_qs(self.path.partition("?")[2]).get("wait"):
-            return min(float(values[0]), MAX_WAIT) if re.fullmatch(r"\d+(\.\d+)?", values[0]) else MAX_WAIT
+        if found := re.search(r"[?&]wait=([^&]+)", self.path):
+            return min(float(found[1]), MAX_WAIT) if re.fullmatch(r"\d+(\.\d+)?", found[1]) else MAX_WAIT
         wait = to_seconds(self.body.get("wait")) if isinstance(self.body, dict) else None
         return min(max(0, wait), MAX_WAIT) if isinstance(wait, int | float) else 0
 
@@ -111,8 +123,10 @@ def names_in(path: str) -> str:
 
 def origin(url: str) -> str:
     """Returns the part of a URL that is safe to log: a presigned URL is a secret."""
-    parsed = httpx.URL(url)
-    return f"{parsed.scheme}://{parsed.netloc.decode()}"
+    try:
+        return str(split_url(url)[0])
+    except ValueError:
+        return "an invalid URL"
 
 
 def with_query(path: str, **parameters: str | None) -> str:
@@ -141,7 +155,7 @@ def transport_error(error: Exception, url: str) -> SpillwayError:
 
 
 def was_not_sent(error: SpillwayError) -> bool:
-    return error.retryable and isinstance(error.__cause__, httpx.ConnectError | httpx.ConnectTimeout)
+    return error.retryable and isinstance(error.__cause__, UNSENT_ERRORS)
 
 
 def may_have_taken_effect(response: Response) -> bool:
@@ -173,9 +187,10 @@ def raise_for_status(response: Response, path: str = "", *, has_credentials: boo
 def redirect_target(location: str) -> str:
     """Leaves out the credentials and the query, which may be secrets."""
     try:
-        return str(httpx.URL(location).copy_with(userinfo=b"", query=None, fragment=None))
-    except httpx.InvalidURL:
+        parts = urlsplit(location)
+    except ValueError:
         return "an invalid URL"
+    return parts._replace(netloc=parts.netloc.rpartition("@")[2], query="", fragment="").geturl()
 
 
 def keep_successes(earlier: list[Json], latest: list[Json]) -> None:
@@ -242,7 +257,7 @@ class BaseClient:
         self._clock_offset = 0.0
         self._warned: set[str] = set()
         self._result_topics: dict[str, str] = {}  # by the path of the subscription
-        self._on_close: set[Callable[[], None]] = set()  # stops the readers that follow a topic
+        self._on_close: set[Callable[[], None]] = set()  # stops the readers that follow a topic, and the waiters
         # Signed requests go to a gateway that charges for each of them, so linger until the server has responded.
         self._linger = 0.005 if any(self._signers.values()) else 0.0
 
@@ -349,7 +364,7 @@ class BaseClient:
         decoded, _ = await self._attempt(Call(method, path, body))
         return decoded
 
-    async def _attempt(self, call: Call) -> tuple[Json, httpx.Headers]:
+    async def _attempt(self, call: Call) -> tuple[Json, Headers]:
         """Sends a request without retries, and returns the decoded response and its headers."""
         if self.endpoint != self._applied_endpoint:  # the attribute was assigned
             self._apply_endpoint()
@@ -455,13 +470,13 @@ class BaseClient:
 
     async def _prepare(self, address: str, call: Call) -> Request:
         """Returns the request of one attempt, with its credentials."""
-        method = call.method
+        method, wait = call.method, call.wait()
         body = call.body if call.body is None or isinstance(call.body, bytes) else encode_request(call.body)
-        timeout = call.timeout + call.wait() + len(body or b"") / SLOWEST_UPLOAD
+        timeout = call.timeout + wait + len(body or b"") / SLOWEST_UPLOAD
         headers = {"Content-Type": "application/json"} | call.headers
         if method == "POST" and call.path.endswith(CONSUMER_ACTIONS):
             headers.setdefault("Spillway-Consumer", self.consumer_name or process_name())
-        request = Request(method, address + call.path, headers, body, timeout)
+        request = Request(method, address + call.path, headers, body, timeout, is_long_poll=wait > 0, abort=call.abort)
         if self._endpoints.deployment:
             request.headers[DEPLOYMENT_HEADER] = self._endpoints.deployment
         signer, basic_auth = self._signers[address], self._endpoints.basic_auth[address]
@@ -493,9 +508,9 @@ class BaseClient:
     async def _exchange(self, request: Request) -> Response:
         try:
             return await self._runtime.exchange(request)
-        except httpx.LocalProtocolError:  # its text quotes the header, which may be a token
+        except httpcore.LocalProtocolError:  # its text quotes the header, which may be a token
             raise new_error("invalid_argument", "a header of the request is not valid in HTTP") from None
-        except (httpx.TransportError, ssl.SSLError) as cause:
+        except TRANSPORT_ERRORS as cause:
             raise transport_error(cause, request.url) from cause
 
     def _transfer_state(self) -> TransferState:

@@ -1,21 +1,20 @@
 """Downloading a body in ranges, with a URL that is renewed when it expires."""
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 from weakref import WeakSet
 
 import google_crc32c
-import httpx
 
 from .base import BaseClient, escape, route, subscription_route
 from .batch_files import find_body
 from .crc32c import combine, format_checksum
 from .encoding import bytes_of
 from .errors import SpillwayError, api_error, new_error
-from .runtime import Request, new_lock
+from .runtime import Headers, Request, new_lock
 from .transfers import MAX_RENEWALS, SINGLE_REQUEST_BYTES, Piece, Transfer, is_expired
 from .types import Json
 
@@ -211,9 +210,9 @@ def get_range(transfer: Transfer, reference: Json, piece: Piece, write: Write) -
         return
     first, last = reference["offset"] + piece.start + piece.reached, reference["offset"] + piece.end - 1
 
-    def receive(response: httpx.Response) -> None:
-        validate_range(response, first, last)
-        for chunk in response.iter_raw():  # a Content-Encoding is the uploader's, so the encoded bytes are the body
+    def receive(status: int, headers: Headers, chunks: Iterable[bytes]) -> None:
+        validate_range(status, headers, first, last)
+        for chunk in chunks:  # a Content-Encoding is the uploader's, so the encoded bytes are the body
             transfer.raise_if_stopped()
             missing = piece.size - piece.reached
             if data := chunk[:missing]:
@@ -234,17 +233,15 @@ def get_range(transfer: Transfer, reference: Json, piece: Piece, write: Write) -
         raise new_error("no_answer", "the object store ended its response early", retryable=True)
 
 
-def validate_range(response: httpx.Response, first: int, last: int) -> None:
+def validate_range(status: int, headers: Headers, first: int, last: int) -> None:
     """Raises an error unless the response begins with the byte `first` of an object that also has the byte `last`."""
     start, total = None, ""
-    if response.status_code == 200:  # the whole object, as from a proxy that ignores Range
-        start, total = 0, response.headers.get("Content-Length", "")
-    elif response.status_code == 206 and (
-        found := re.fullmatch(r"bytes (\d+)-\d+/(\d+|\*)", response.headers.get("Content-Range", ""))
-    ):
+    if status == 200:  # the whole object, as from a proxy that ignores Range
+        start, total = 0, headers.get("Content-Length", "")
+    elif status == 206 and (found := re.fullmatch(r"bytes (\d+)-\d+/(\d+|\*)", headers.get("Content-Range", ""))):
         start, total = int(found[1]), found[2]
     if start != first:
-        text = f"status {response.status_code}: the object store or a proxy did not return the requested range"
+        text = f"status {status}: the object store or a proxy did not return the requested range"
         raise new_error("http_error", text, retryable=True)
     if total.isdecimal() and int(total) <= last:
         raise too_short_error()

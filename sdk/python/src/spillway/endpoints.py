@@ -5,10 +5,9 @@ import re
 from base64 import b64encode
 from collections.abc import Sequence
 
-import httpx
-
 from .affinity import Affinity
 from .errors import new_error
+from .urls import split_url
 
 DEPLOYMENT_HEADER = "Spillway-Deployment"
 SEPARATOR = re.compile(r",\s*(?=https?://)", re.IGNORECASE)  # any other comma is part of a path
@@ -54,12 +53,12 @@ class Endpoints:
 def split_credentials(endpoint: str) -> tuple[str, str | None]:
     """Returns an address that is safe to log, and the Authorization header for its user and password."""
     try:
-        url = httpx.URL(endpoint.strip())
-    except httpx.InvalidURL as error:
+        site, path = split_url(endpoint.strip())
+    except ValueError as error:
         detail = "percent-encode the special characters of its password" if "@" in endpoint else error
         raise ValueError(f"endpoint is invalid: {detail}") from None
-    # A signature must cover the address as httpx sends it, for example without a default port.
-    address = str(url.copy_with(userinfo=b"")).rstrip("/")
-    if not url.userinfo:
+    # A signature must cover the address as it is sent, for example without a default port.
+    address = f"{site}{path}".rstrip("/")
+    if not site.credentials:
         return address, None
-    return address, "Basic " + b64encode(f"{url.username}:{url.password}".encode()).decode()
+    return address, "Basic " + b64encode(":".join(site.credentials).encode()).decode()

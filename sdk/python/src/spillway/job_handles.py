@@ -11,7 +11,7 @@ from .errors import JOB_CANCELLED, JobUnknownError, SpillwayError, api_error
 from .received import Message
 from .runtime import run_blocking
 from .types import Json
-from .waiting import JobStatus, Lookup, job_status, wait_for_status
+from .waiting import JobStatus, Lookup, Results, job_status, wait_for_status
 
 Timeout = float | timedelta | None
 
@@ -58,12 +58,12 @@ class BaseJob:
 
     async def _wait(self, timeout: Timeout) -> JobStatus:
         with reporting_unknown():
-            return await wait_for_status(self._client, self._path, self.id, timeout)
+            return await wait_for_status(self._client, self._queue["name"], self.id, timeout)
 
     async def _result(self, timeout: Timeout, download: bool) -> Message | None:
         name, subscription, results = self._queue["name"], self._queue["subscription"], self._queue.get("result_topic")
         with reporting_unknown():
-            job = await Lookup(self._client, name, subscription, self.id, results, download).wait(timeout)
+            job = await Lookup(self._client, Results(name, subscription, results), self.id, download).wait(timeout)
         if job.result or (job.state == "finished" and not job.detail):
             return job.result
         if job.state == "dead_lettered":

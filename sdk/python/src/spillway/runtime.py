@@ -6,36 +6,33 @@ of suspending, so `run_blocking` can run such a coroutine without an event loop.
 
 import asyncio
 import contextvars
+import math
 import os
-import socket
 import ssl
 import threading
 import time
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterable, Iterator
 from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor, wait
-from contextlib import asynccontextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
-from pathlib import Path
+from functools import partial
 from threading import TIMEOUT_MAX, Thread
 from typing import Any, NamedTuple, Protocol
-from urllib.request import getproxies, proxy_bypass
 
-import certifi
-import httpx
+import httpcore
 
-from .errors import new_error
+from .connections import Pool, Pools, enlarge_reads
+from .urls import DEFAULT_PORTS, Site, split_url
 
 type Work[T] = Coroutine[Any, Any, T]
 Wait = Callable[[Future[Any], float | None], Awaitable[None]]  # returns when a future is done, or after a timeout
-SocketOptions = list[tuple[int, int, int]]
 REQUEST_TIMEOUT = 40
-UNSENT_BYTES = RECEIVE_BYTES = 256 << 10  # for the sockets of uploads and downloads
 SMALL_BODY_BYTES = 32 << 10  # such a body is written whole before a proxy can close the connection
-# httpcore examines every connection of a pool for each request, so thousands of concurrent waits need several pools.
-POOL_REQUESTS = 32
-parse_url = lru_cache(maxsize=128)(httpx.URL)  # producers and consumers repeat a few URLs
+# An event loop could open a connection for each of thousands of calls, so further ones wait. Long polls do not count.
+CONCURRENT_REQUESTS = 100
+Headers = dict[str, str]  # the names in a response are in title case, such as Retry-After
 
 
 def run_blocking[T](work: Work[T]) -> T:
@@ -75,6 +72,50 @@ def wake(signal: Future[None]) -> None:
             signal.set_result(None)
 
 
+def call_in_loop(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
+    """Calls a function at once if the caller runs in that event loop, and otherwise soon."""
+    if asyncio._get_running_loop() is loop:
+        function()
+        return
+    with suppress(RuntimeError):  # the event loop is closed
+        loop.call_soon_threadsafe(function)
+
+
+class AbortedError(Exception):
+    """The Abort of a request was set."""
+
+
+class Abort:
+    """Ends a request whose response is no longer needed. Any thread may call `set`, which takes no lock."""
+
+    def __init__(self) -> None:
+        self._is_set = False
+        self._interrupt: Callable[[], None] | None = None
+
+    def set(self) -> None:
+        self._is_set = True
+        if interrupt := self._interrupt:
+            interrupt()
+
+    def raise_if_set(self) -> None:
+        if self._is_set:
+            raise AbortedError
+
+    @contextmanager
+    def watching(self, interrupt: Callable[[], None]) -> Iterator[None]:
+        """Raises AbortedError even if the block has succeeded, because `interrupt` may yet hit its connection."""
+        self._interrupt = interrupt
+        try:
+            self.raise_if_set()
+            yield
+        except Exception:
+            self.raise_if_set()
+            raise
+        finally:
+            self._interrupt = None
+        self.raise_if_set()
+
+
 @dataclass
 class Request:
     """Only Threads supports an iterator as the body, and `receive`."""
@@ -84,19 +125,32 @@ class Request:
     headers: dict[str, str]
     body: bytes | Iterator[bytes] | None = None
     timeout: float = REQUEST_TIMEOUT  # for each read and write
-    receive: Callable[[httpx.Response], None] | None = None
-    """Reads the body of a successful response."""
+    receive: Callable[[int, Headers, Iterable[bytes]], None] | None = None
+    """Reads a successful response, from its status, headers and chunks."""
+    is_long_poll: bool = False
+    abort: Abort = field(default_factory=Abort)
     _timeouts: dict[str, float | None] = field(default_factory=dict, init=False)
 
     def size(self) -> int:
         return len(self.body) if isinstance(self.body, bytes) else 0
 
-    def build(self, content: bytes | Iterator[bytes] | None) -> httpx.Request:
-        headers = httpx.Headers({"User-Agent": "spillway-python"})
-        headers.update(self.headers)
-        self._timeouts = httpx.Timeout(self.timeout, connect=min(self.timeout, 10)).as_dict()
-        extensions = {"timeout": self._timeouts}
-        return httpx.Request(self.method, parse_url(self.url), headers=headers, content=content, extensions=extensions)
+    def build(self) -> tuple[Site, httpcore.Request]:
+        try:
+            site, target = split_url(self.url)
+        except ValueError:  # its text may quote a secret
+            raise httpcore.UnsupportedProtocol("the URL is invalid") from None
+        if site.scheme not in DEFAULT_PORTS:
+            raise httpcore.UnsupportedProtocol("the URL must begin with http:// or https://")
+        headers = {"Host": site.authority, "User-Agent": "spillway-python"}
+        if self.size() or self.method in ("POST", "PUT", "PATCH"):
+            headers["Content-Length"] = str(self.size())  # with an iterator, `self.headers` has the length
+        headers |= {name.title(): value for name, value in self.headers.items()}
+        target = target if target.startswith("/") else f"/{target}"
+        url = httpcore.URL(scheme=site.scheme, host=site.host, port=site.port, target=target)
+        self._timeouts = {"connect": min(self.timeout, 10), "read": self.timeout, "write": self.timeout}
+        built = httpcore.Request(self.method.upper(), url, content=self.body, extensions={"timeout": self._timeouts})
+        built.headers = [(name.encode(), value.encode()) for name, value in headers.items()]  # h11 validates them
+        return site, built
 
     def set_read_timeout(self, seconds: float) -> None:
         """The body's iterator may call this, because httpcore looks the timeout up only after it has sent the body."""
@@ -105,13 +159,31 @@ class Request:
 
 class Response(NamedTuple):
     status: int
-    headers: httpx.Headers
+    headers: Headers
     body: bytes
+
+
+class Signal(Protocol):
+    """Wakes one waiting coroutine. A `set` while nobody waits ends the next `wait` at once."""
+
+    def set(self) -> None:
+        """Any thread may call it. It takes no lock."""
+
+    async def wait(self, timeout: float) -> None:
+        """The timeout may be infinite."""
 
 
 class Runtime(Protocol):
     async def exchange(self, request: Request) -> Response:
-        """Sends a request once, and raises the errors of httpx."""
+        """Sends a request once, and raises the errors of httpcore, or AbortedError."""
+
+    def local(self) -> dict[Hashable, Any]:
+        """Returns a place for state that belongs to the current process, or with asyncio to the current event loop."""
+
+    def new_signal(self) -> Signal: ...
+
+    def start(self, work: Work[None], name: str) -> None:
+        """Starts work that serves several callers, outside this one's context. It may run the work itself."""
 
     async def sleep(self, seconds: float) -> None: ...
 
@@ -131,81 +203,10 @@ class Runtime(Protocol):
         """Closes the connections. A later request opens new ones."""
 
 
-class Pools[Pool: (httpx.HTTPTransport, httpx.AsyncHTTPTransport)]:
-    """The kept-alive connections of one process or event loop, by origin.
-
-    These are bare httpx transports, because httpx.Client logs each URL, and a presigned URL is a secret. A transport
-    also follows no redirects, so credentials never reach another host.
-    """
-
-    def __init__(
-        self, kind: type[Pool], tls: ssl.SSLContext | None, owner: object, *, for_transfers: bool = False
-    ) -> None:
-        self.owner, self._tls, self._for_transfers = owner, tls, for_transfers
-        self._kind: type[Pool] = kind
-        self.by_origin: dict[tuple[str, bytes, int], Pool] = {}  # the last part numbers the pools of an origin
-
-    def find(self, url: httpx.URL, number: int = 0) -> Pool | None:
-        return self.by_origin.get((url.scheme, url.netloc, number))
-
-    def remove(self, url: httpx.URL, number: int) -> Pool | None:
-        return self.by_origin.pop((url.scheme, url.netloc, number), None)
-
-    def add(self, url: httpx.URL, number: int = 0) -> Pool:
-        """Creates the pool for a URL's origin. It blocks while it loads the system's certificates."""
-        if url.scheme == "https":
-            self._tls = self._tls or default_tls()
-        try:
-            pool = self._kind(
-                verify=self._tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
-                proxy=proxy_for(url),
-                limits=httpx.Limits(keepalive_expiry=20),  # no limit on connections, so nothing waits for a long poll
-                socket_options=transfer_socket_options() if self._for_transfers else None,
-            )
-        except ImportError, ValueError, httpx.InvalidURL:  # the error's text may quote the proxy's password
-            text = "HTTP_PROXY, HTTPS_PROXY or ALL_PROXY is invalid, or names a SOCKS proxy, which needs httpx[socks]"
-            raise new_error("invalid_argument", text) from None
-        return self.by_origin.setdefault((url.scheme, url.netloc, number), pool)
-
-
-def transfer_socket_options() -> SocketOptions:
-    """Limits the unsent bytes in a socket, where the system can.
-
-    Otherwise a write waits until a third of a buffer of megabytes has drained, and a slow link seems stalled.
-    """
-    try:
-        option = socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES
-        with socket.socket() as probe:
-            probe.setsockopt(*option)
-    except AttributeError, OSError:
-        return []
-    return [option]
-
-
-def enlarge_reads(response: Any) -> None:  # noqa: ANN401
-    """Saves about a sixth of a fast download's time in the interpreter. httpcore reads 64 KiB, and has no option."""
-    with suppress(AttributeError):  # another version of httpx or httpcore keeps its own size
-        response.stream._httpcore_stream._stream._connection.READ_NUM_BYTES = RECEIVE_BYTES
-
-
-def proxy_for(url: httpx.URL) -> str | None:
-    proxies = {} if proxy_bypass(url.netloc.decode()) else getproxies()
-    proxy = proxies.get(url.scheme) or proxies.get("all")
-    return f"http://{proxy}" if proxy and "://" not in proxy else proxy
-
-
-def default_tls() -> ssl.SSLContext:
-    """Trusts the system's authorities, or those of certifi if Python finds none, as on macOS and in small images."""
-    context = ssl.create_default_context()
-    folder = ssl.get_default_verify_paths().capath  # OpenSSL loads these certificates only when it needs them
-    if not context.cert_store_stats()["x509"] and not (folder and any(Path(folder).glob("*.0"))):
-        context.load_verify_locations(certifi.where())
-    return context
-
-
-def close_pools(pools: Pools[httpx.HTTPTransport]) -> None:
-    while pools.owner == os.getpid() and pools.by_origin:
-        pools.by_origin.popitem()[1].close()
+def close_pools(pools: Pools[httpcore.ConnectionInterface]) -> None:
+    if pools.owner == os.getpid():
+        for http in pools.clear():
+            http.close()
 
 
 def new_lock() -> threading.Lock:
@@ -230,6 +231,39 @@ class Wakeup:
 
     def wait(self, timeout: float | None = None) -> None:
         self._unset.acquire(timeout=-1 if timeout is None else min(max(0, timeout), TIMEOUT_MAX))
+
+
+class ThreadSignal:
+    def __init__(self) -> None:
+        self._wakeup = Wakeup()
+
+    def set(self) -> None:
+        self._wakeup.set()
+
+    async def wait(self, timeout: float) -> None:
+        self._wakeup.wait(timeout)
+
+
+class LoopSignal:
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._future: asyncio.Future[None] = self._loop.create_future()
+
+    def set(self) -> None:
+        call_in_loop(self._loop, self._resolve)
+
+    def _resolve(self) -> None:
+        if not self._future.done():
+            self._future.set_result(None)
+
+    async def wait(self, timeout: float) -> None:
+        timer = self._loop.call_later(timeout, self._resolve) if timeout < math.inf else None
+        try:
+            await self._future
+        finally:
+            if timer:
+                timer.cancel()
+        self._future = self._loop.create_future()
 
 
 def start_thread[T](function: Callable[[], T]) -> Future[T]:
@@ -272,25 +306,43 @@ class Threads:
     def __init__(self, tls: ssl.SSLContext | None, *, for_transfers: bool = False) -> None:
         self._tls, self._for_transfers = tls, for_transfers
         self._pools = self._new_pools()
+        self._local: dict[int, dict[Hashable, Any]] = {}  # by process
 
-    def _new_pools(self) -> Pools[httpx.HTTPTransport]:
-        pools = Pools(httpx.HTTPTransport, self._tls, os.getpid(), for_transfers=self._for_transfers)
+    def _new_pools(self) -> Pools[httpcore.ConnectionInterface]:
+        pools = Pools[httpcore.ConnectionInterface](
+            httpcore.ConnectionPool, self._tls, os.getpid(), for_transfers=self._for_transfers
+        )
         weakref.finalize(self, close_pools, pools).atexit = False  # closing a Client is optional
         return pools
 
     async def exchange(self, request: Request) -> Response:
         if self._pools.owner != os.getpid():  # a forked process must not use its parent's connections
             self._pools = self._new_pools()
-        built = request.build(request.body)
-        response = (self._pools.find(built.url) or self._pools.add(built.url)).handle_request(built)
+        site, built = request.build()
+        pool = self._pools.find(site) or self._pools.add(site)
+        connection, has_succeeded = pool.take(), False
+        if not connection.socket:
+            built.extensions["trace"] = connection.trace
         try:
-            if not (request.receive and response.is_success):
-                return Response(response.status_code, response.headers, response.read())
-            enlarge_reads(response)
-            request.receive(response)
-            return Response(response.status_code, response.headers, b"")
+            with request.abort.watching(connection.interrupt):
+                response = read_response(request, connection.http.handle_request(built))
+            has_succeeded = True
+            return response
         finally:
-            response.close()
+            for http in pool.give_back(connection, has_succeeded=has_succeeded):
+                http.close()
+
+    def local(self) -> dict[Hashable, Any]:
+        return self._local.setdefault(os.getpid(), {})
+
+    def new_signal(self) -> Signal:
+        return ThreadSignal()
+
+    def start(self, work: Work[None], name: str) -> None:
+        try:
+            Thread(target=run_blocking, args=(work,), name=name, daemon=True).start()
+        except RuntimeError:  # the system allows no more threads
+            run_blocking(work)
 
     async def sleep(self, seconds: float) -> None:
         if seconds:
@@ -313,10 +365,30 @@ class Threads:
         close_pools(self._pools)
 
 
+def read_response(request: Request, response: httpcore.Response) -> Response:
+    try:
+        if not (request.receive and 200 <= response.status < 300):
+            return Response(response.status, headers_of(response), response.read())
+        enlarge_reads(response)
+        request.receive(response.status, headers_of(response), response.iter_stream())
+        return Response(response.status, headers_of(response), b"")
+    finally:
+        response.close()
+
+
+def headers_of(response: httpcore.Response) -> Headers:
+    headers: Headers = {}
+    for raw_name, raw_value in response.headers:
+        name, value = raw_name.decode().title(), raw_value.decode(errors="replace")
+        headers[name] = f"{headers[name]}, {value}" if name in headers else value
+    return headers
+
+
 class LoopResources(NamedTuple):
-    pools: Pools[httpx.AsyncHTTPTransport]
+    pools: Pools[httpcore.AsyncConnectionInterface]
     executor: ThreadPoolExecutor  # the application may occupy all threads of the loop's default executor
-    loads: dict[tuple[str, bytes], list[int]]  # the running requests of each pool, by origin
+    slots: defaultdict[Site, asyncio.Semaphore]  # for the requests to each site
+    local: dict[Hashable, Any]
 
 
 class Asyncio:
@@ -336,8 +408,9 @@ class Asyncio:
             for other in self._by_loop.copy():
                 if other.is_closed():
                     self._by_loop.pop(other, None)
-            pools = Pools(httpx.AsyncHTTPTransport, self._tls, loop)
-            self._by_loop[loop] = LoopResources(pools, ThreadPoolExecutor(thread_name_prefix="spillway"), {})
+            pools = Pools[httpcore.AsyncConnectionInterface](httpcore.AsyncConnectionPool, self._tls, loop)
+            slots = defaultdict[Site, asyncio.Semaphore](partial(asyncio.Semaphore, CONCURRENT_REQUESTS))
+            self._by_loop[loop] = LoopResources(pools, ThreadPoolExecutor(thread_name_prefix="spillway"), slots, {})
         return self._by_loop[loop]
 
     async def exchange(self, request: Request) -> Response:
@@ -350,39 +423,34 @@ class Asyncio:
             return response
         try:
             return await self._exchange_in_loop(request)
-        except httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError:
+        except httpcore.ReadError, httpcore.WriteError, httpcore.RemoteProtocolError:
             if request.size() > SMALL_BODY_BYTES:
                 self._interrupted_size = request.size()
             raise
 
     async def _exchange_in_loop(self, request: Request) -> Response:
-        built = request.build(request.body)
-        async with self._pool(built.url) as pool:
-            response = await pool.handle_async_request(built)
-            try:
-                return Response(response.status_code, response.headers, await response.aread())
-            finally:
-                await response.aclose()
-
-    @asynccontextmanager
-    async def _pool(self, url: httpx.URL) -> AsyncIterator[httpx.AsyncHTTPTransport]:
-        """Yields the origin's first pool that has room, after closing the pools that a past burst has left."""
-        pools, _, all_loads = self._resources()
-        loads = all_loads.setdefault((url.scheme, url.netloc), [0])
-        while len(loads) > 1 and not loads[-1] and loads[-2] < POOL_REQUESTS // 2:
-            loads.pop()
-            if unused := pools.remove(url, len(loads)):
-                await unused.aclose()
-        number = next((number for number, load in enumerate(loads) if load < POOL_REQUESTS), len(loads))
-        if number == len(loads):
-            loads.append(0)
-        loads[number] += 1
+        site, built = request.build()
+        resources = self._resources()
+        slots = None if request.is_long_poll else resources.slots[site]
+        if slots:
+            await acquire_slot(slots, request.timeout)
         try:
-            if not (pool := pools.find(url, number)):
-                pool = await self.offload(partial(pools.add, url, number))
-            yield pool
+            pool = resources.pools.find(site) or await self.offload(partial(resources.pools.add, site))
+            return await exchange_in_pool(pool, built, request.abort)
         finally:
-            loads[number] -= 1
+            if slots:
+                slots.release()
+
+    def local(self) -> dict[Hashable, Any]:
+        return self._resources().local
+
+    def new_signal(self) -> Signal:
+        return LoopSignal()
+
+    def start(self, work: Work[None], name: str) -> None:
+        self._keep(
+            asyncio.Task(work, name=name, context=contextvars.Context())
+        )  # unlike create_task, it is never eager
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -408,12 +476,45 @@ class Asyncio:
 
     def spawn[T](self, work: Work[T]) -> Callable[[], Awaitable[T]]:
         task = asyncio.create_task(work)
+        self._keep(task)
+        return lambda: task
+
+    def _keep(self, task: asyncio.Task[Any]) -> None:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        return lambda: task
 
     async def close(self) -> None:
         await self._threads.close()
-        pools = self._resources().pools
-        while pools.by_origin:
-            await pools.by_origin.popitem()[1].aclose()
+        for http in self._resources().pools.clear():
+            await http.aclose()
+
+
+async def acquire_slot(slots: asyncio.Semaphore, timeout: float) -> None:
+    try:
+        async with asyncio.timeout(timeout if slots.locked() else None):
+            await slots.acquire()
+    except TimeoutError:
+        raise httpcore.PoolTimeout(f"{CONCURRENT_REQUESTS} earlier requests have no response yet") from None
+
+
+async def exchange_in_pool(
+    pool: Pool[httpcore.AsyncConnectionInterface], request: httpcore.Request, abort: Abort
+) -> Response:
+    loop, scope = asyncio.get_running_loop(), asyncio.timeout(None)
+
+    def expire() -> None:
+        with suppress(RuntimeError):  # the request has ended meanwhile
+            scope.reschedule(0)
+
+    connection, has_succeeded = pool.take(), False
+    try:
+        with abort.watching(partial(call_in_loop, loop, expire)):
+            async with scope:
+                response = await connection.http.handle_async_request(request)
+                body = await response.aread()
+                await response.aclose()
+        has_succeeded = True
+        return Response(response.status, headers_of(response), body)
+    finally:
+        for http in pool.give_back(connection, has_succeeded=has_succeeded):
+            await http.aclose()

@@ -12,8 +12,8 @@ from .errors import SpillwayError
 from .metrics import instruments
 from .outcomes import is_dead_letter, is_failure
 from .received import Message
-from .runtime import parse_url
 from .trace_context import context_headers, handled, inherited_headers, propagator, tracer
+from .urls import split_url
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context
@@ -126,7 +126,7 @@ class Telemetry:
         span.end()
 
     def _attributes(self, operation: str, error: BaseException | None = None) -> dict[str, str | int]:
-        server = parse_url(self._client._endpoints.current)
+        server, _ = split_url(self._client._endpoints.current)
         attributes: dict[str, str | int] = {
             "messaging.system": "spillway",
             "messaging.destination.name": self._topic,

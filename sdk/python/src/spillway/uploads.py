@@ -12,7 +12,7 @@ from functools import partial
 from typing import NotRequired, TypedDict
 
 import google_crc32c
-import httpx
+import httpcore
 
 from .base import Call, log
 from .crc32c import combine, format_checksum
@@ -292,7 +292,7 @@ class Upload:
         try:
             self.transfer.send(request)
         except SpillwayError as error:
-            if is_sent and isinstance(error.__cause__, httpx.ReadTimeout):
+            if is_sent and isinstance(error.__cause__, httpcore.ReadTimeout):
                 part.response_timeouts += 1
             raise
 

@@ -1,15 +1,11 @@
 """Looking up a job's result, and waiting for it or for the end of a subscription."""
 
-import math
 import time
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from .base import (
-    MAX_WAIT,
-    MIN_ATTEMPT_TIMEOUT,
     SETTINGS_MEDIA_TYPE,
     BaseClient,
     Call,
@@ -24,11 +20,9 @@ from .downloads import Origin
 from .encoding import bytes_of
 from .errors import SpillwayError, new_error
 from .received import Message, receive
-from .runtime import REQUEST_TIMEOUT
-from .times import to_seconds
 from .types import Json, SubscriptionStatus
+from .waiter import Get, attempt_timeout, timeout_error, validate_timeout, wait_for_job
 
-Get = Callable[[str, dict[str, str]], Awaitable[Json]]  # takes a path and headers
 OUTDATED_CODES = ("result_lookup_disabled", "topic_not_found")  # the subscription may have another result topic by now
 
 
@@ -74,44 +68,29 @@ class JobResult(JobDetails):
     """Why a finished job has no result."""
 
 
-@dataclass
-class Lookup:
-    """The lookup of one job's result."""
+class Results(NamedTuple):
+    """Where the results of a subscription's jobs are looked up."""
 
-    client: BaseClient
     topic: str
     subscription: str
-    id: str
     result_topic: str | None
-    download: bool
 
-    async def get(self) -> JobResult:
-        found = await self._request(lambda path, headers: self.client._call("GET", path, headers=headers), 0)
-        return await self._decode(*found)
+    def describe(self, jobs: str) -> str:
+        return f"waiting for the result of {jobs} ({names_in(subscription_route(self.topic, self.subscription))})"
 
-    async def wait(self, timeout: float | timedelta | None) -> JobResult:
-        wait = Wait(self.client, f"the result of job {self.id}", self._subscription_path(), timeout)
+    def path(self, result_topic: str, name: str) -> str:
+        path = f"{route(result_topic)}/results/{name}"
+        return with_query(path, topic=self.topic, subscription=self.subscription)
 
-        async def poll() -> tuple[str, Json] | None:
-            result_topic, response = await self._request(wait.get, wait.remaining())
-            return None if response["state"] == "pending" else (result_topic, response)
+    async def poll(self, client: BaseClient, get: Get, query: str) -> tuple[str, Json]:
+        return await self.request(client, get, "wait", f"&{query}")
 
-        return await self._decode(*await wait.until(poll))
-
-    def _subscription_path(self) -> str:
-        return subscription_route(self.topic, self.subscription)
-
-    def _path(self, result_topic: str, wait: float = 0) -> str:
-        path = f"{route(result_topic)}/results/{escape('message', self.id)}"
-        return with_query(path, topic=self.topic, subscription=self.subscription, wait=format_wait(wait))
-
-    async def _request(self, get: Get, wait: float) -> tuple[str, Json]:
+    async def request(self, client: BaseClient, get: Get, name: str, query: str = "") -> tuple[str, Json]:
         """Returns the result topic, and the response. The client remembers the result topic of each subscription."""
-        known, path = self.client._result_topics, self._subscription_path()
-        escape("message", self.id)  # rejects an invalid ID before any request
+        known, path = client._result_topics, subscription_route(self.topic, self.subscription)
 
         async def look_in(result_topic: str) -> tuple[str, Json]:
-            return result_topic, await get(self._path(result_topic, wait), {})
+            return result_topic, await get(self.path(result_topic, name) + query, {})
 
         if self.result_topic:
             return await look_in(self.result_topic)
@@ -128,9 +107,42 @@ class Lookup:
         known[path] = result_topic
         return await look_in(result_topic)
 
+
+class Statuses(NamedTuple):
+    """Where the jobs of a queue are looked up without their results."""
+
+    queue: str
+
+    def describe(self, jobs: str) -> str:
+        return f"waiting for the end of {jobs} ({names_in(route(self.queue))})"
+
+    async def poll(self, client: BaseClient, get: Get, query: str) -> tuple[str, Json]:
+        return self.queue, await get(f"{route(self.queue)}/jobs/wait?{query}", {})
+
+
+@dataclass
+class Lookup:
+    """The lookup of one job's result."""
+
+    client: BaseClient
+    results: Results
+    id: str
+    download: bool
+
+    async def get(self) -> JobResult:
+        async def get(path: str, headers: dict[str, str]) -> Json:
+            return await self.client._call("GET", path, headers=headers)
+
+        return await self._decode(*await self.results.request(self.client, get, escape("message", self.id)))
+
+    async def wait(self, timeout: float | timedelta | None) -> JobResult:
+        return await self._decode(*await wait_for_job(self.client, self.results, self.id, timeout))
+
     async def _decode(self, result_topic: str, response: Json) -> JobResult:
-        entry, origin = response.get("result"), Origin(self.client, result_topic, lookup=self._path(result_topic))
-        message = await receive(origin, entry, lazy=not self.download) if entry else None
+        message = None
+        if entry := response.get("result"):
+            lookup = self.results.path(result_topic, escape("message", self.id))
+            message = await receive(Origin(self.client, result_topic, lookup=lookup), entry, lazy=not self.download)
         return JobResult(
             response["state"], message, response.get("job_id"), response.get("detail"), **details(response)
         )
@@ -152,74 +164,35 @@ def details(response: Json) -> Json:
     }
 
 
-def format_wait(seconds: float) -> str | None:
-    return f"{min(seconds, MAX_WAIT):.3f}" if seconds else None
-
-
-async def wait_for_status(client: BaseClient, path: str, id: str, timeout: float | timedelta | None) -> JobStatus:
-    wait = Wait(client, f"the end of job {id}", path, timeout)
-
-    async def poll() -> Json | None:
-        response = await wait.get(with_query(path, wait=format_wait(wait.remaining())), {})
-        return None if response["state"] == "pending" else response
-
-    return job_status(await wait.until(poll))
+async def wait_for_status(client: BaseClient, queue: str, id: str, timeout: float | timedelta | None) -> JobStatus:
+    _, job = await wait_for_job(client, Statuses(queue), id, timeout)
+    return job_status(job)
 
 
 async def wait_for_end(
     client: BaseClient, topic: str, subscription: str, timeout: float | timedelta | None
 ) -> SubscriptionStatus:
-    path = subscription_route(topic, subscription)
-    wait = Wait(client, "the end", path, timeout)
-
-    async def poll() -> Json | None:
-        response = await wait.get(path, {})
-        status = response["status"]
-        # The totals are final only when the end has been announced.
-        return response if status.get("end") and ("totals" not in status or "completion" in status) else None
-
-    return cast(SubscriptionStatus, await wait.until(poll))
-
-
-class Wait:
-    """Polls until a deadline. An outage does not end it, however short the client's `retry_for` is."""
-
-    def __init__(self, client: BaseClient, subject: str, path: str, timeout: float | timedelta | None) -> None:
-        self._client, self._action = client, f"waiting for {subject} ({names_in(path)})"
-        self._timeout = math.inf if timeout is None else to_seconds(timeout)
-        if not self._timeout >= 0:
-            raise ValueError("timeout must be at least 0 seconds, or None")
-        self._deadline = time.monotonic() + self._timeout
-
-    def remaining(self) -> float:
-        return max(self._deadline - time.monotonic(), 0)
-
-    async def get(self, path: str, headers: dict[str, str]) -> Json:
-        """Sends a request once."""
-        call = Call("GET", path, headers=headers)
-        call.timeout = min(max(self.remaining() - call.wait(), MIN_ATTEMPT_TIMEOUT), REQUEST_TIMEOUT)
-        response, _ = await self._client._attempt(call)
-        return response
-
-    async def until[T](self, poll: Callable[[], Awaitable[T | None]]) -> T:
-        """Returns the first value of `poll` other than None, or raises WaitTimeoutError."""
-        delays = backoff_delays()
-        failure: SpillwayError | None = None
-        while True:
-            next_at = time.monotonic() + next(delays)  # a long poll has usually taken longer than this already
-            try:
-                if (value := await poll()) is not None:
-                    return value
-                failure = None
-            except SpillwayError as error:
-                if not error.retryable:
-                    raise
-                if not failure:
-                    self._client._log_retry(self._action, error)
-                failure = error
-                next_at = max(next_at, time.monotonic() + error.retry_after)
-            if not self.remaining():
-                last = f"; the last request failed with {failure}" if failure else ""
-                text = f"{self._action} timed out after {self._timeout:g} s{last}"
-                raise new_error("wait_timeout", text) from failure
-            await self._client._runtime.sleep(min(max(next_at - time.monotonic(), 0), self.remaining()))
+    """Polls until the deadline. An outage does not end the wait, however short the client's `retry_for` is."""
+    path, seconds = subscription_route(topic, subscription), validate_timeout(timeout)
+    action, deadline = f"waiting for the end ({names_in(path)})", time.monotonic() + seconds
+    delays = backoff_delays()
+    failure: SpillwayError | None = None
+    while True:
+        next_at = time.monotonic() + next(delays)
+        try:
+            response, _ = await client._attempt(Call("GET", path, timeout=attempt_timeout(deadline)))
+            status = response["status"]
+            # The totals are final only when the end has been announced.
+            if status.get("end") and ("totals" not in status or "completion" in status):
+                return cast(SubscriptionStatus, response)
+            failure = None
+        except SpillwayError as error:
+            if not error.retryable:
+                raise
+            if not failure:
+                client._log_retry(action, error)
+            failure = error
+            next_at = max(next_at, time.monotonic() + error.retry_after)
+        if time.monotonic() >= deadline:
+            raise timeout_error(action, seconds, failure)
+        await client._runtime.sleep(max(min(next_at, deadline) - time.monotonic(), 0))
