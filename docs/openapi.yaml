@@ -868,7 +868,7 @@ paths:
         `objects` requests URLs that upload an object in one PUT each. The other fields are the steps of a multipart upload:
         `start` it, `sign` its parts and PUT them in any order, and `complete` or `abort` it. Then submit the object as a reference.
 
-        Each URL is valid only for the stated size and checksum. Status 409 or 412 in response to a PUT means that an earlier attempt has stored it.
+        Each URL is valid only for the stated size and checksum. Status 412 in response to a PUT, or 409 with the code `exists`, means that an earlier attempt has stored it.
       requestBody:
         required: true
         content:

@@ -106,8 +106,8 @@ type CreateUploadOptions struct {
 type PresignedUpload struct {
 	// Object is what to pass to Client.Reference once the upload is done.
 	Object Object
-	// The uploader sends the body to URL with Method and exactly these Headers, and may add a Content-Type. Status 409 or 412
-	// means that an earlier request has stored the object. URL is a secret.
+	// The uploader sends the body to URL with Method and exactly these Headers, and may add a Content-Type. Status 412, or 409
+	// with the code "exists", means that an earlier request has stored the object. URL is a secret.
 	URL     string
 	Method  string
 	Headers map[string]string

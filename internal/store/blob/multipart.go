@@ -31,7 +31,7 @@ type MultipartStore interface {
 
 	// CompleteMultipart makes the object visible, given the checksum of all of its bytes. If a part is missing or the
 	// checksum differs, it returns Corrupt with CodeObjectInvalid, and the upload stays in progress. It succeeds again for
-	// an upload that is complete, and returns NotFound for one that was aborted or lost.
+	// an upload that is complete, and returns NotFound for one that was aborted or lost, or that the store will never complete.
 	CompleteMultipart(ctx context.Context, up Multipart, crc32c uint32) (Info, error)
 
 	// AbortMultipart frees the parts of an upload. It does nothing to one that is complete, aborted or unknown.

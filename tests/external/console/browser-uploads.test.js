@@ -93,9 +93,16 @@ test("the guide's page uploads a file without a token", async (t, open) => {
   };
   await page.route(`${server.url}/**`, loseResponse, { times: 1 });
   await choose();
-  assert.match(statuses.join(), /^(409|412)$/);
+  assert.equal(statuses.splice(0).join(), "409");
+
+  // A bucket responds with 409 to an attempt that has collided with another, and has then stored nothing.
+  const headers = { "Access-Control-Allow-Origin": origin };
+  const conflict = { status: 409, headers, body: "<Error><Code>ConditionalRequestConflict</Code></Error>" };
+  await page.route(`${server.url}/**`, (route) => route.fulfill(conflict), { times: 1 });
+  await choose();
+  assert.equal(statuses.join(), "409,201");
 
   const { id } = await app.backend.sendPointer(client, "own", "clip.mp4", "v1");
   assert.deepEqual((await client.getMessage("videos", id)).json(), { bucket: "own", key: "clip.mp4", version_id: "v1" });
-  assert.equal((await server.api("GET", "topics/videos/messages?body_bytes=1")).messages.length, 3);
+  assert.equal((await server.api("GET", "topics/videos/messages?body_bytes=1")).messages.length, 4);
 });

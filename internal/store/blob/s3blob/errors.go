@@ -108,6 +108,12 @@ func isUploadGone(err error) bool {
 	return code == codeNoSuchUpload || code == codeNoSuchKey
 }
 
+// isConflict reports whether another request for the key interfered. A completion may report that behind status 200.
+func isConflict(err error) bool {
+	status, code := statusOf(err)
+	return status == http.StatusConflict || code == codeConflict
+}
+
 // isChecksumMismatch reports whether the store has rejected the checksum of a request.
 func isChecksumMismatch(err error) bool {
 	_, code := statusOf(err)

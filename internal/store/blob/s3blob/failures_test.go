@@ -227,6 +227,10 @@ func TestPartsUnderFaults(t *testing.T) {
 		{name: "completion fails behind a 200", op: "complete", n: 1, do: s3Error(200, "InternalError"), want: success, stored: true},
 		{name: "completion fails behind each 200", op: "complete", do: s3Error(200, "InternalError"), want: queue.KindOutcomeUnknown},
 		{name: "completion is rejected", op: "complete", do: s3Error(400, "InvalidPart"), want: queue.KindInternal, ops: "start part part part complete abort"},
+		{
+			name: "completion conflicts", op: "complete", do: s3Error(409, "ConditionalRequestConflict"),
+			want: queue.KindUnavailable, ops: "start part part part complete head abort",
+		},
 		{name: "the upload is gone", op: "complete", do: s3Error(404, "NoSuchUpload"), want: queue.KindUnavailable, ops: "start part part part complete head abort"},
 		{name: "the source fails", source: io.MultiReader(bytes.NewReader(data[:size-200]), iotest.ErrReader(errors.New("reset"))), want: queue.KindUnavailable, ops: "start part abort"},
 		{name: "the source is short", source: bytes.NewReader(data[:size-1]), want: queue.KindCorrupt, ops: "start part part abort"},

@@ -113,6 +113,11 @@ func (s *Store) CompleteMultipart(ctx context.Context, m blob.Multipart, sum uin
 	h, err := up.complete(ctx)
 	_, code := statusOf(err)
 	switch {
+	case isConflict(err) && !queue.Is(err, queue.KindExists):
+		// Clients start a new upload when theirs is gone. That has another key, so the outcome of this one does not matter.
+		lost := m.NotInProgress(op)
+		lost.Message, lost.Err = "another request conflicted with the completion: start a new upload", err
+		return blob.Info{}, lost
 	case queue.Is(err, queue.KindOutcomeUnknown):
 		return blob.Info{}, err
 	case isUploadGone(err):

@@ -114,6 +114,10 @@ func TestCompletionUnderFaults(t *testing.T) {
 			t.Errorf("the completion has the headers %v", r.Header)
 		}
 	})
+	overtaken := func(r *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
+		_, _ = lost(r, send) //nolint:bodyclose // it returns no response
+		return s3Error(409, "ConditionalRequestConflict")(r, send)
+	}
 	type on map[string]fault
 	cases := []struct {
 		name     string
@@ -142,6 +146,10 @@ func TestCompletionUnderFaults(t *testing.T) {
 			want: queue.KindOutcomeUnknown, ops: "parts complete complete complete head",
 		},
 		{name: "aborted meanwhile", on: on{"complete": s3Error(404, "NoSuchUpload")}, want: queue.KindNotFound, ops: "parts complete head"},
+		{name: "conflict", on: on{"complete": s3Error(409, "ConditionalRequestConflict")}, want: queue.KindNotFound, ops: "parts complete head"},
+		{name: "conflict of another kind", on: on{"complete": s3Error(409, "OperationAborted")}, want: queue.KindNotFound, ops: "parts complete head"},
+		{name: "conflict after status 200", on: on{"complete": s3Error(200, "ConditionalRequestConflict")}, want: queue.KindNotFound, ops: "parts complete head"},
+		{name: "conflict with a completion that succeeded", on: on{"complete": overtaken}, want: success, stored: true, ops: "parts complete head"},
 		{name: "part replaced meanwhile", on: on{"complete": s3Error(400, "InvalidPart")}, want: queue.KindUnavailable, ops: "parts complete head"},
 		{name: "stored, and HeadObject fails", on: on{"head": cutOff}, want: success, stored: true, ops: "parts complete head head head"},
 	}

@@ -132,12 +132,12 @@ func (up *upload) complete(ctx context.Context) (_ header, err error) {
 		ChecksumCRC32C:  formatSum(up.sum), ChecksumType: types.ChecksumTypeFullObject, MpuObjectSize: &up.size,
 	}
 	w := &attemptTracker{}
-	out, err := up.store.client.CompleteMultipartUpload(ctx, &in, callOptions(w))
+	out, err := up.store.client.CompleteMultipartUpload(ctx, &in, callOptions(w), withoutConflictRetries)
 	if up.verified && isChecksumMismatch(err) {
 		// The checksum is right, so the store has compared it with a composite one, as MiniStack does. The checksums of the
 		// parts protect the same bytes.
 		in.ChecksumCRC32C, in.ChecksumType = nil, ""
-		out, err = up.store.client.CompleteMultipartUpload(ctx, &in, callOptions(w))
+		out, err = up.store.client.CompleteMultipartUpload(ctx, &in, callOptions(w), withoutConflictRetries)
 	}
 	if err == nil {
 		err = w.requireETag(out.ETag)
@@ -146,6 +146,20 @@ func (up *upload) complete(ctx context.Context) (_ header, err error) {
 		return header{}, nil
 	}
 	return up.store.resolve(ctx, up.object, w, err)
+}
+
+// withoutConflictRetries is for completions. After a conflict, S3 never completes that upload: a new one must be started.
+func withoutConflictRetries(o *s3.Options) {
+	if inner, ok := o.Retryer.(aws.RetryerV2); ok {
+		o.Retryer = conflictIsFinal{inner}
+	}
+}
+
+type conflictIsFinal struct{ aws.RetryerV2 }
+
+// IsErrorRetryable asks the inner retryer first, because that must see every failed attempt.
+func (r conflictIsFinal) IsErrorRetryable(err error) bool {
+	return r.RetryerV2.IsErrorRetryable(err) && !isConflict(err)
 }
 
 // abort removes the parts. It succeeds if the upload is not in progress.

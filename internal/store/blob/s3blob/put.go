@@ -155,7 +155,7 @@ func (s *Store) resolve(ctx context.Context, o object, w *attemptTracker, err er
 	e := call{ctx, o.op, o.key, writing}.fail(w, err)
 	_, code := statusOf(err)
 	switch {
-	case e.Kind == queue.KindExists, e.Kind == queue.KindOutcomeUnknown, code == codeConflict, code == codeNoSuchUpload:
+	case e.Kind == queue.KindExists, e.Kind == queue.KindOutcomeUnknown, isConflict(err), code == codeNoSuchUpload:
 	default:
 		return header{}, e
 	}

@@ -234,6 +234,8 @@ func (o *Object) wrapError(op string, err error) error {
 		e.Kind, e.Message = queue.KindNotFound, "there is no bucket of that name"
 	case code == "NoSuchUpload":
 		e.Message = "its uploaded parts were deleted, possibly by a lifecycle rule; --restart starts over"
+	case code == "ConditionalRequestConflict":
+		e.Kind, e.Message = queue.KindConflict, "another request changed the object meanwhile, so S3 needs a new upload; --restart starts over"
 	case status == http.StatusNotFound:
 		e.Kind, e.Message = queue.KindNotFound, "there is no such object"
 	case status == http.StatusMovedPermanently, code == "AuthorizationHeaderMalformed", code == "IllegalLocationConstraintException":
