@@ -89,13 +89,21 @@ func wantLogKey(t *testing.T, tpl *template, key any) {
 	}
 }
 
+// wantNamedKey checks the key that the functions name in their writes.
+func wantNamedKey(t *testing.T, tpl *template, key any) {
+	t.Helper()
+	for _, f := range tpl.all("AWS::Lambda::Function") {
+		if !strings.Contains(f.ID, "KeyGuard") { // it uses no store
+			want(t, f, map[string]any{"Environment.Variables.SPILLWAY_KMS_KEY": key})
+		}
+	}
+}
+
 const bucketEncryption = "BucketEncryption.ServerSideEncryptionConfiguration.0."
 
 func TestKeyEncryptsStoresAndLogs(t *testing.T) {
 	tpl := synthWithKeys(t, spillway.Props{}, currentKey, previousKey)
-	for _, f := range []spillway.Function{spillway.SQS, spillway.Provider} {
-		want(t, function(t, tpl, f), map[string]any{"Environment.Variables.SPILLWAY_HAS_KMS_KEY": "true"})
-	}
+	wantNamedKey(t, tpl, currentKey)
 	want(t, tpl.one(t, "AWS::S3::Bucket", ""), map[string]any{
 		bucketEncryption + "BucketKeyEnabled":                             true,
 		bucketEncryption + "ServerSideEncryptionByDefault.SSEAlgorithm":   "aws:kms",
@@ -114,11 +122,13 @@ func TestRemovedKeyKeepsItsRights(t *testing.T) {
 	want(t, tpl.one(t, "AWS::S3::Bucket", ""), map[string]any{bucketEncryption + "ServerSideEncryptionByDefault.SSEAlgorithm": "AES256"})
 	want(t, tpl.one(t, "AWS::DynamoDB::Table", ""), map[string]any{"SSESpecification": map[string]any{"SSEEnabled": false}})
 	wantLogKey(t, tpl, nil)
+	wantNamedKey(t, tpl, nil)
 	wantKeyRights(t, tpl, previousKey)
 }
 
 func TestKeyWithExistingStorage(t *testing.T) {
 	tpl := synthWithKeys(t, spillway.Props{Existing: &spillway.Existing{BucketName: "old-bucket", TableName: "old-table"}}, currentKey, "")
+	wantNamedKey(t, tpl, currentKey)
 	wantLogKey(t, tpl, currentKey)
 	wantKeyRights(t, tpl, currentKey)
 }

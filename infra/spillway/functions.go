@@ -123,8 +123,8 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	if f == SQS {
 		env["SPILLWAY_SQS_KEYS"] = jsii.String(s.props.SQSKeys)
 	}
-	if (f == SQS || f == Provider) && s.props.EncryptionKey != nil {
-		env["SPILLWAY_HAS_KMS_KEY"] = jsii.String("true")
+	if key := s.props.EncryptionKey; key != nil {
+		env["SPILLWAY_KMS_KEY"] = key.KeyArn()
 	}
 	if f == Compactor { // only `spillway restore --stack` reads it; a rollback to an older template removes it
 		env["SPILLWAY_HONORS_DELETION_GATE"] = jsii.String("true")

@@ -85,7 +85,7 @@ type Props struct {
 	WarmWriteUnits int
 
 	// EncryptionKey, if set, is a symmetric KMS key in the stack's region that encrypts the table, the bucket and the logs.
-	// With Existing it encrypts only the logs, and the functions may use it for the stores. The policy of an imported key
+	// Every write to the bucket names it, so with Existing it encrypts the logs and new objects. The policy of an imported key
 	// must allow CloudWatch Logs (docs/reference/aws.md).
 	EncryptionKey awskms.IKey
 	// PreviousEncryptionKeys are further keys that the functions may use, because objects stay encrypted with the key under

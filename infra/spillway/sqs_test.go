@@ -14,7 +14,7 @@ func TestSQSRoutes(t *testing.T) {
 	const keys = "arn:aws:secretsmanager:us-east-1:000000000000:secret:keys-Ab12Cd"
 	tpl := synth(t, spillway.Props{SQSKeys: keys, JWT: &spillway.JWT{Issuer: "https://issuer.example", Audience: []string{"a"}, Scopes: []string{"s"}}})[0]
 	sqs := function(t, tpl, spillway.SQS)
-	want(t, sqs, map[string]any{"Environment.Variables.SPILLWAY_SQS_KEYS": keys, "Environment.Variables.SPILLWAY_HAS_KMS_KEY": nil})
+	want(t, sqs, map[string]any{"Environment.Variables.SPILLWAY_SQS_KEYS": keys, "Environment.Variables.SPILLWAY_KMS_KEY": nil})
 	const account = "Environment.Variables.SPILLWAY_ACCOUNT"
 	want(t, sqs, map[string]any{account: function(t, tpl, spillway.Consume).at(account)})
 	stage := tpl.one(t, "AWS::ApiGatewayV2::Stage", "")

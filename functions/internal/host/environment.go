@@ -28,7 +28,7 @@ import (
 // SPILLWAY_TABLE, SPILLWAY_BUCKET and AWS_REGION are required. SPILLWAY_LOG_LEVEL (debug, info, warn or error; default
 // info), SPILLWAY_AGES (TOPIC/SUBSCRIPTION,…), SPILLWAY_DEFAULT_RETENTION (see topics.ParseRetention), SPILLWAY_LEADER,
 // SPILLWAY_DISPATCHER, SPILLWAY_FAN_OUT, SPILLWAY_ACCOUNT, SPILLWAY_WEBHOOK_ALLOW, SPILLWAY_SQS_KEYS, SPILLWAY_GRANTS,
-// SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES (see topics.ParseMaxBacklog), SPILLWAY_HAS_KMS_KEY (true or unset),
+// SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES (see topics.ParseMaxBacklog), SPILLWAY_KMS_KEY (an ARN),
 // SPILLWAY_LONGEST_CALL (up to 14m), SPILLWAY_PRODUCER_LINGER (0s to 1s; default 5ms), SPILLWAY_POLL_PAUSE (0s to 1m; default 5s) and
 // SPILLWAY_POLL_PAUSE_AFTER (0s to 1h; default 0s) are optional. The standard AWS variables supply the credentials, CA
 // bundle, endpoints, memory size and Lambda runtime API.
@@ -87,7 +87,7 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 		c.FanOut, c.CPUTime = getenv("SPILLWAY_FAN_OUT"), cputime.Used
 	}
 	c.Account, c.WebhookAllow = getenv("SPILLWAY_ACCOUNT"), strings.Split(getenv("SPILLWAY_WEBHOOK_ALLOW"), ",")
-	c.HasKey = getenv("SPILLWAY_HAS_KMS_KEY") == "true"
+	c.KMSKey = getenv("SPILLWAY_KMS_KEY")
 	c.FunctionURL = getenv("SPILLWAY_FUNCTION_URL") == "true" && (function == "consume" || function == "sqs")
 	c.CreatedStores = getenv("SPILLWAY_CREATED_STORES") == "true"
 	c.URLAdmins = getenv("SPILLWAY_URL_ADMINS")

@@ -68,8 +68,6 @@ type Config struct {
 	Targets      trigger.Hooks
 	Account      string
 	WebhookAllow []string
-	// HasKey says that the stack has a customer's KMS key.
-	HasKey bool
 	// Ages lists the subscriptions, as TOPIC/SUBSCRIPTION, that get their own metric for the oldest message's age.
 	Ages    []string
 	Metrics MetricsConfig

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,34 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
+
+func TestWritesNameTheKeyOfTheEnvironment(t *testing.T) {
+	const key, header = "arn:aws:kms:us-east-1:111122223333:key/k", "X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"
+	simulated(t, func(r *fixture) {
+		r.API = r.another(cloudtest.Table, cloudtest.Bucket, func(h *host.Config) {
+			env := map[string]string{"SPILLWAY_TABLE": h.Table, "SPILLWAY_BUCKET": h.Bucket, "AWS_REGION": h.AWS.Region, "SPILLWAY_KMS_KEY": key}
+			c, err := host.FromEnvironment("produce", func(name string) string { return env[name] })
+			if err != nil {
+				t.Fatal(err)
+			}
+			h.Config = c.Config
+		})
+		var named []string
+		r.S3.Set(func(_ int, request *http.Request) cloudtest.Outcome {
+			if request.Method == http.MethodPut {
+				named = append(named, request.Header.Get(header))
+			}
+			return cloudtest.Pass
+		})
+		r.call("POST", "/v1/topics/t/messages", `{"messages":[{"body":"`+strings.Repeat("x", 1<<20)+`"}]}`)
+		if len(named) != 1 || named[0] != key {
+			t.Errorf("the writes named the keys %q", named)
+		}
+		if body := r.call("POST", "/v1/topics/t/uploads", `{"objects":[{"size":5}]}`).Body; !strings.Contains(body, `"`+header+`":"`+key+`"`) {
+			t.Errorf("the upload does not name the key: %s", body)
+		}
+	})
+}
 
 // S3 rejects a presigned URL once its signing credentials expire. Upload and claim responses must report that expiry,
 // not the requested one.

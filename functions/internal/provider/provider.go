@@ -22,7 +22,7 @@ func New(c host.Config, open func(host.Config) (*host.Host, error)) (*stacks.Pro
 	}
 	return stacks.New(stacks.Deps{
 		System: h.System, Logger: h.Logger,
-		Account: reconcile.Account{ID: c.Account, Region: c.AWS.Region, HasKey: c.HasKey},
+		Account: reconcile.Account{ID: c.Account, Region: c.AWS.Region, HasKey: c.KMSKey != ""},
 		Options: reconcile.Options{Retention: c.Retention, MaxBacklogBytes: c.MaxBacklogBytes, CheckTrigger: c.Targets.Check},
 	}), nil
 }

@@ -209,7 +209,7 @@ func TestGuardsOfSQSRefuseAnUpdateButNoRollback(t *testing.T) {
 			_, err := r.try(declared)
 			contains(t, err, advice)
 		}
-		d.env = map[string]string{"SPILLWAY_HAS_KMS_KEY": "true"}
+		d.env = map[string]string{"SPILLWAY_KMS_KEY": "arn:aws:kms:us-east-1:111122223333:key/k"}
 		r.apply(fmt.Sprintf(withKey, 5))
 		d.env = nil
 		r.apply(fmt.Sprintf(withKey, 6))

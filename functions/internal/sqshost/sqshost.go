@@ -17,7 +17,7 @@ import (
 
 // API returns the SQS and SNS APIs. They accept requests signed with a key from the secret c.SQSKeys.
 func API(h *host.Host, c host.Config) *host.API {
-	sqs := snsapi.ForSystem(h.System, sqsapi.Deps{Account: c.Account, HasKey: c.HasKey})
+	sqs := snsapi.ForSystem(h.System, sqsapi.Deps{Account: c.Account, HasKey: c.KMSKey != ""})
 	if c.SQSKeys != "" {
 		keys := &sqsauth.Rotating{Clock: sqs.Clock, Logger: h.Logger, Load: func(ctx context.Context) (string, error) {
 			return secret.Read(ctx, c.AWS, c.SecretsURL, c.SQSKeys)

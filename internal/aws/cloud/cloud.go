@@ -34,6 +34,8 @@ import (
 type Config struct {
 	// Table and Bucket are required.
 	Table, Bucket string
+	// KMSKey is the ARN of the key that every write to the bucket names. If it is empty, the bucket's default encryption applies.
+	KMSKey string
 	// Attempts is the maximum number of attempts per request, including the first: 1 to 10; 0 means 3.
 	Attempts int
 	// Region overrides the region from the environment and the profile.
@@ -80,7 +82,7 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 	}
 	c.Region = cfg.Region
 	cfg.Retryer = func() aws.Retryer { return retryer(c.Attempts) }
-	objects, err := s3blob.New(s3.NewFromConfig(cfg, pathStyle(cfg)), c.Bucket, s3blob.Options{})
+	objects, err := s3blob.New(s3.NewFromConfig(cfg, pathStyle(cfg)), c.Bucket, s3blob.Options{KMSKey: c.KMSKey})
 	if err != nil {
 		return nil, err
 	}
@@ -92,9 +94,12 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 // BucketOwner returns the checker that verifies that the bucket belongs to the table. A process must claim the bucket
 // before it deletes objects.
 func (s *Stores) BucketOwner() *bucketowner.Stores {
+	flags := "--aws --table " + s.config.Table + " --bucket " + s.config.Bucket + " --region " + s.config.Region
+	if s.config.KMSKey != "" {
+		flags += " --kms-key " + s.config.KMSKey
+	}
 	return &bucketowner.Stores{
-		Meta: s.Meta, Blob: s.Blob, Table: s.config.Table, Bucket: s.config.Bucket,
-		Flags: "--aws --table " + s.config.Table + " --bucket " + s.config.Bucket + " --region " + s.config.Region,
+		Meta: s.Meta, Blob: s.Blob, Table: s.config.Table, Bucket: s.config.Bucket, Flags: flags,
 		// The monotonic clock stops while Lambda freezes a process.
 		Clock:    func() time.Time { return time.Now().Round(0) },
 		Identity: bucketowner.Identity{Name: "table " + path.Base(s.config.Table) + " in " + s.config.Region}, // Table may be an ARN

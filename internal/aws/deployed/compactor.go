@@ -9,6 +9,8 @@ import (
 // Compactor is what the environment of a deployment's compactor says. For the Go construct, nothing else names the store.
 type Compactor struct {
 	Table, Bucket string
+	// KMSKey is the key that writes to the bucket name, or empty.
+	KMSKey string
 	// CreatedStore reports that the stack has created the table and the bucket, so that the table is no copy.
 	CreatedStore bool
 	// HonorsGate is false for versions before the deletion gate.
@@ -27,7 +29,7 @@ func (a *Account) ReadCompactor(ctx context.Context, d *Deployment) (Compactor, 
 	}
 	env := function.Environment.Variables
 	return Compactor{
-		Table: env["SPILLWAY_TABLE"], Bucket: env["SPILLWAY_BUCKET"],
+		Table: env["SPILLWAY_TABLE"], Bucket: env["SPILLWAY_BUCKET"], KMSKey: env["SPILLWAY_KMS_KEY"],
 		CreatedStore: env["SPILLWAY_CREATED_STORES"] != "", HonorsGate: env["SPILLWAY_HONORS_DELETION_GATE"] != "",
 	}, nil
 }

@@ -25,9 +25,9 @@ import (
 // ReadPermissions are those with which a deployer reads a table and a bucket, as a server does when it starts.
 const ReadPermissions = "dynamodb:Query and GetItem, and s3:ListBucket and GetObject"
 
-// Stores opens a table and a bucket of the account. It makes no request.
-func (a *Account) Stores(table, bucket string) (*cloud.Stores, error) {
-	return cloud.New(a.config, cloud.Config{Table: table, Bucket: bucket, Region: a.config.Region})
+// Stores opens a table and a bucket of the account. It makes no request. kmsKey is the stack's, which only writes need.
+func (a *Account) Stores(table, bucket, kmsKey string) (*cloud.Stores, error) {
+	return cloud.New(a.config, cloud.Config{Table: table, Bucket: bucket, KMSKey: kmsKey, Region: a.config.Region})
 }
 
 // IsMissingTable reports whether a request has failed because its table does not exist.
@@ -74,7 +74,7 @@ func checkActive(name string, t *dynamodbtypes.TableDescription) error {
 // CheckBucketDeletable fails unless the deletion gate lets a table delete its whole bucket. One stack must have created both. A copy of
 // the table may have taken the bucket over, and its servers need not belong to any stack.
 func (a *Account) CheckBucketDeletable(ctx context.Context, table, bucket string) error {
-	stores, err := a.Stores(table, bucket)
+	stores, err := a.Stores(table, bucket, "")
 	if err != nil {
 		return err
 	}

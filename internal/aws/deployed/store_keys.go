@@ -63,16 +63,19 @@ func (a *Account) planReusedKeys(ctx context.Context, s *Stack, next map[string]
 		return nil, fmt.Errorf("nothing was changed, because the KMS keys of table %s and bucket %s could not be read, "+
 			"which needs dynamodb:DescribeTable, dynamodb:ListTagsOfResource and s3:GetEncryptionConfiguration: %w", table, bucket, err)
 	}
-	for _, used := range []struct{ name, key string }{{"table " + table, store.table}, {"bucket " + bucket, store.bucket}} {
+	for _, used := range []struct{ name, key, effect string }{
+		{"table " + table, store.table, "does not change its encryption"},
+		{"bucket " + bucket, store.bucket, "does not change its default encryption; the functions' writes override that whenever the setting has a key"},
+	} {
 		switch {
 		case IsKeyAlias(used.key):
 			plan.noticef("%s is encrypted with %s; unless AWS manages that key, its ARN must be in %s or %s", used.name, used.key, KeySetting, PreviousKeysSetting)
 		case used.key != "" && !HasKey(keys, used.key):
 			return nil, &queue.Error{Op: "use " + used.name, Kind: queue.KindConflict, Message: fmt.Sprintf(
 				"nothing was changed, because it is encrypted with the KMS key %s, which the functions could not use: "+
-					"give its ARN as the setting %s, or in %s if it is not to encrypt the logs", used.key, KeySetting, PreviousKeysSetting)}
+					"give its ARN as the setting %s, or in %s if it is not to encrypt the logs and new objects", used.key, KeySetting, PreviousKeysSetting)}
 		case key != s.Settings[KeySetting] && used.key != key && (used.key == "" || !HasKey([]string{key}, used.key)):
-			plan.noticef("%s is reused, so %s does not change its encryption", used.name, KeySetting)
+			plan.noticef("%s is reused, so %s %s", used.name, KeySetting, used.effect)
 		}
 	}
 	if added := without(store.recorded, keys...); len(added) > 0 {

@@ -28,8 +28,8 @@ type Switch struct {
 	// Notices are the lines of the plan.
 	Notices []string
 
-	stores        *cloud.Stores
-	table, bucket string
+	stores                *cloud.Stores
+	table, bucket, kmsKey string
 	// restores is set if the table is a copy of the one that the stack uses.
 	restores, takesOver bool
 }
@@ -38,12 +38,12 @@ type Switch struct {
 //
 // The validation reads both. If the stack already uses them, a deployer may lack that right, and gets a notice.
 func Plan(ctx context.Context, account *deployed.Account, current *deployed.Stack, settings map[string]string) (*Switch, error) {
-	s := &Switch{table: settings["table"], bucket: settings["bucket"]}
+	s := &Switch{table: settings["table"], bucket: settings["bucket"], kmsKey: settings[deployed.KeySetting]}
 	if err := account.CheckStore(ctx, settings); err != nil || s.table == "" {
 		return s, err
 	}
 	var err error
-	if s.stores, err = account.Stores(s.table, s.bucket); err != nil {
+	if s.stores, err = account.Stores(s.table, s.bucket, s.kmsKey); err != nil {
 		return nil, err
 	}
 	unchanged := s.table == current.Table && s.bucket == current.Bucket
@@ -112,7 +112,7 @@ func (s *Switch) isCopyOf(ctx context.Context, account *deployed.Account, curren
 	if s.bucket == current.Bucket {
 		return true, nil // Validate has shown that the bucket belongs to this table too
 	}
-	old, err := account.Stores(current.Table, current.Bucket)
+	old, err := account.Stores(current.Table, current.Bucket, "")
 	if err != nil {
 		return false, err
 	}
@@ -157,5 +157,9 @@ func (s *Switch) Complete(ctx context.Context, inUse string, progress func(strin
 }
 
 func (s *Switch) takeOverCommand() string {
-	return "spillway takeover --aws --table " + s.table + " --bucket " + s.bucket
+	command := "spillway takeover --aws --table " + s.table + " --bucket " + s.bucket
+	if s.kmsKey != "" {
+		command += " --kms-key " + s.kmsKey
+	}
+	return command
 }

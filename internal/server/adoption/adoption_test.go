@@ -155,6 +155,26 @@ func TestSwitchToACopy(t *testing.T) {
 	}
 }
 
+func TestTakeoverNamesTheKeyOfTheStack(t *testing.T) {
+	t.Parallel()
+	const key = "arn:aws:kms:eu-west-1:111122223333:key/k"
+	a := newAccount(t, withToken)
+	a.DemandKey(key)
+	settings := map[string]string{"table": "copy", "bucket": "live", deployed.KeySetting: key}
+	for _, current := range []*deployed.Stack{{}, creatorOf("live", "live")} {
+		s, err := adoption.Plan(t.Context(), deployed.In(a.Config), current, settings)
+		must(t, err)
+		if notices := strings.Join(s.Notices, "\n"); !strings.Contains(notices, " --kms-key "+key) {
+			t.Errorf("the advised takeover lacks the key: %s", notices)
+		}
+		must(t, s.Prepare(t.Context(), func(string) {}))
+		must(t, s.Complete(t.Context(), "copy", func(string) {}))
+	}
+	if got := a.Chosen("live", "live"); got != "table copy" {
+		t.Errorf("%q is chosen", got)
+	}
+}
+
 func TestSwitchToCopiesOfBoth(t *testing.T) {
 	t.Parallel()
 	a := newAccount(t, withToken)

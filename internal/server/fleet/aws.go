@@ -13,7 +13,7 @@ import (
 
 // awaitAWS opens a DynamoDB table and an S3 bucket, and tries again for up to o.Wait while either is unavailable.
 func awaitAWS(ctx context.Context, storage Storage, o OpenOptions) (*Stores, error) {
-	stores, err := cloud.Open(ctx, cloud.Config{Table: storage.Table, Bucket: storage.Bucket.Name, Region: storage.Bucket.Region})
+	stores, err := cloud.Open(ctx, cloud.Config{Table: storage.Table, Bucket: storage.Bucket.Name, Region: storage.Bucket.Region, KMSKey: storage.KMSKey})
 	if err != nil {
 		return nil, err
 	}

@@ -41,6 +41,8 @@ type Storage struct {
 	PostgresAllowFsyncOff bool
 	// Table is a DynamoDB table. It requires a bucket, of which only Name and Region are used.
 	Table string
+	// KMSKey, with Table, is cloud.Config.KMSKey.
+	KMSKey string
 	// Bucket holds the message bodies. If it has no name, they are in the database.
 	Bucket cloud.BucketConfig
 }
@@ -83,6 +85,7 @@ func (s Storage) Flags() string {
 	}
 	add("--bucket", s.Bucket.Name)
 	add("--region", s.Bucket.Region)
+	add("--kms-key", s.KMSKey)
 	add("--bucket-endpoint", s.Bucket.Endpoint)
 	if s.Bucket.PathStyle != nil {
 		flags = append(flags, "--bucket-path-style="+strconv.FormatBool(*s.Bucket.PathStyle))

@@ -83,6 +83,25 @@ func newTransfer(t *testing.T, d linkedDeployment, s sdk, size int64, mode strin
 	return x
 }
 
+// eachTransfer runs a subtest for each worker and size, one after another, because they share the deployment.
+func eachTransfer(t *testing.T, d linkedDeployment, sdks []sdk, run func(*testing.T, *transfer)) {
+	for _, s := range sdks {
+		for name, size := range map[string]int64{"single": singleBytes, "parts": partsBytes} {
+			t.Run(s.name+"/"+name, func(t *testing.T) { run(t, newTransferOn(t, d, s, size, "stream")) })
+		}
+	}
+}
+
+// newTransferOn returns a transfer on a deployment that a parent test has started. It deletes its topic when t ends.
+func newTransferOn(t *testing.T, d linkedDeployment, s sdk, size int64, mode string) *transfer {
+	t.Helper()
+	shared := d.deployment
+	d.deployment = &deployment{Server: shared.Server, t: t, client: shared.client}
+	t.Cleanup(func() { must(t, shared.client.DeleteTopic(shared.t.Context(), workerTopic)) })
+	d.link.TakeTraffic()
+	return newTransfer(t, d, s, size, mode)
+}
+
 func (x *transfer) digest() string { return fmt.Sprintf("%x", sha256.Sum256(x.body)) }
 
 func (x *transfer) workerWith(s settings) command { return x.command.with(x.t, s) }

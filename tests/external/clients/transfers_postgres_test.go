@@ -56,25 +56,6 @@ func startWithBucket(t *testing.T, binary string) (linkedDeployment, *faultylink
 	return linkedDeployment{deployment: deploy(t, server), link: clientLink}, serverLink
 }
 
-// eachTransfer runs a subtest for each worker and size, one after another, because they share the deployment.
-func eachTransfer(t *testing.T, d linkedDeployment, sdks []sdk, run func(*testing.T, *transfer)) {
-	for _, s := range sdks {
-		for name, size := range map[string]int64{"single": singleBytes, "parts": partsBytes} {
-			t.Run(s.name+"/"+name, func(t *testing.T) { run(t, newTransferOn(t, d, s, size, "stream")) })
-		}
-	}
-}
-
-// newTransferOn returns a transfer on a deployment that a parent test has started. It deletes its topic when t ends.
-func newTransferOn(t *testing.T, d linkedDeployment, s sdk, size int64, mode string) *transfer {
-	t.Helper()
-	shared := d.deployment
-	d.deployment = &deployment{Server: shared.Server, t: t, client: shared.client}
-	t.Cleanup(func() { must(t, shared.client.DeleteTopic(shared.t.Context(), workerTopic)) })
-	d.link.TakeTraffic()
-	return newTransfer(t, d, s, size, mode)
-}
-
 // expectNoReadBack expects that the server has checked the object in a client's traffic, without reading it.
 func expectNoReadBack(t *testing.T, serverLink *faultylink.Link, ofClient faultylink.Traffic) {
 	t.Helper()

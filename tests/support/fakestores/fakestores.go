@@ -91,6 +91,9 @@ func (a *Account) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // Describe sets the JSON description of a table.
 func (a *Account) Describe(table, description string) { a.descriptions.Store(table, description) }
 
+// DemandKey makes all buckets deny writes that do not name a KMS key. Call it while no request is running.
+func (a *Account) DemandKey(kmsKey string) { a.s3 = fakes3.DemandKey(a.s3, kmsKey) }
+
 // Deny refuses actions of DynamoDB, and HTTP methods of S3.
 func (a *Account) Deny(actions ...string) {
 	for _, action := range actions {

@@ -146,20 +146,20 @@ func flagGroups() map[string][]flagGroup {
 			{title: "Common flags", flags: []string{"data", "config", "bodies", "repair"}},
 			{title: "Verify a backup", flags: []string{"backup", "time", "generation", "temp-dir"}},
 			postgres,
-			{title: "Storage in DynamoDB", flags: []string{"aws", "table", "read-units"}},
+			{title: "Storage in DynamoDB", flags: []string{"aws", "table", "kms-key", "read-units"}},
 			bucket,
 			progress,
 		},
 		"spillway takeover": {
 			{title: "Common flags", flags: []string{"config", "allow-missing", "ignore-restore", "dry-run", "yes"}},
 			postgres,
-			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
+			{title: "Storage in DynamoDB", flags: []string{"aws", "table", "kms-key"}},
 			bucket,
 		},
 		"spillway resume-copy": {
 			{title: "Common flags", flags: []string{"data", "config"}},
 			postgres,
-			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
+			{title: "Storage in DynamoDB", flags: []string{"aws", "table", "kms-key"}},
 			bucket,
 		},
 		"spillway cost": {

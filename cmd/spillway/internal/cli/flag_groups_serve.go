@@ -39,7 +39,7 @@ minute for it. Other users of a machine can see a command line, so pass the pass
 		{
 			title: "Storage in DynamoDB and S3",
 			flags: []string{
-				"aws", "table", "bucket", "region", "bucket-endpoint", "bucket-path-style", "bucket-public-endpoint",
+				"aws", "table", "bucket", "region", "kms-key", "bucket-endpoint", "bucket-path-style", "bucket-public-endpoint",
 			},
 			note: `The credentials and region of a table or bucket come from the usual AWS sources (AWS_ACCESS_KEY_ID, AWS_PROFILE,
 AWS_REGION, a role; AWS_ENDPOINT_URL for an emulator).`,

@@ -80,6 +80,8 @@ func TestStorageSelection(t *testing.T) {
 	writeStorageFiles(t)
 	alone := &fleet.Storage{Postgres: databaseURL}
 	onAWS := &fleet.Storage{Table: "t", Bucket: cloud.BucketConfig{Name: "b"}}
+	const key = "arn:aws:kms:eu-west-1:111122223333:key/k"
+	withKey := &fleet.Storage{Table: "t", Bucket: onAWS.Bucket, KMSKey: key}
 	withBucket := &fleet.Storage{Postgres: databaseURL, PostgresPassword: " " + secret, PostgresPasswordFile: "password", Bucket: cloud.BucketConfig{
 		Name: "b", Region: "r", Endpoint: "http://in", PublicEndpoint: "http://out", PathStyle: new(true),
 	}}
@@ -95,6 +97,8 @@ func TestStorageSelection(t *testing.T) {
 		"--postgres DB SPILLWAY_POSTGRES=postgres://other":                         alone,
 		"SPILLWAY_POSTGRES=DB SPILLWAY_DATA=folder SPILLWAY_TABLE=t":               alone,
 		"--aws SPILLWAY_TABLE=t SPILLWAY_BUCKET=b SPILLWAY_DATA=folder":            onAWS,
+		"--aws --table t --bucket b --kms-key " + key:                              withKey,
+		"--aws --table t --bucket b SPILLWAY_KMS_KEY=" + key:                       withKey,
 		"--data folder SPILLWAY_POSTGRES=":                                         nil,
 		"SPILLWAY_TABLE=t SPILLWAY_BUCKET=b SPILLWAY_BUCKET_PATH_STYLE=true":       nil,
 
@@ -139,6 +143,9 @@ func TestStorageUsageErrors(t *testing.T) {
 		"SPILLWAY_POSTGRES=DB SPILLWAY_BUCKET=b SPILLWAY_TABLE=t": "confirm it with --bucket b",
 		"--postgres DB SPILLWAY_BUCKET_ENDPOINT=http://in":        "SPILLWAY_BUCKET_ENDPOINT: bucket-endpoint: only with --bucket",
 		"--aws --table t --bucket b --bucket-endpoint http://in":  "--bucket-endpoint: only with --postgres",
+		"--aws --table t --bucket b --kms-key alias/k":            "--kms-key: must be the ARN of a KMS key",
+		"--postgres DB --bucket b --kms-key k":                    "--kms-key: cannot be used with --postgres",
+		"--kms-key k":                                             "--kms-key: only with --aws",
 		"--postgres DB --postgres-password-file empty":            "empty is empty",
 		"--postgres DB --postgres-password-file missing":          "--postgres-password-file: open missing",
 

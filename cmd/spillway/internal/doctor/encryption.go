@@ -33,7 +33,7 @@ func checkKey(f *Facts, c check, key, fallback string) Finding {
 		return c.ok("%s", encryption)
 	case !stack.CreatedStore:
 		return c.bad(Warn, "change its encryption yourself, because the stack does not modify a reused table or bucket",
-			"encrypted with %s, not with the stack's kmsKey", encryption)
+			"its own encryption (%s) differs from the stack's kmsKey", encryption)
 	}
 	return c.bad(Warn, "undo the manual change, which CloudFormation's drift detection shows", "its encryption (%s) differs from the stack's kmsKey", encryption)
 }
@@ -61,7 +61,7 @@ func KeyRightsOf(f *Facts, fn Function) (rights []KeyRight) {
 	}
 	for _, key := range keys {
 		switch {
-		case may("s3:PutObject") && deployed.HasKey([]string{key}, f.BucketKey):
+		case may("s3:PutObject") && deployed.HasKey([]string{key}, cmp.Or(f.Stack.Value.Key, f.BucketKey)):
 			rights = append(rights, KeyRight{key, "s3", []string{decrypt, generate}})
 		case may("s3:GetObject"):
 			rights = append(rights, KeyRight{key, "s3", []string{decrypt}})

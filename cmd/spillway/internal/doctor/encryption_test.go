@@ -64,6 +64,7 @@ func TestKeyRights(t *testing.T) {
 	}{
 		{healthy(), doctor.Produce, "[]"},
 		{encrypted(keyPrefix + "new"), doctor.Produce, "[{new dynamodb [Decrypt]} {new s3 [Decrypt GenerateDataKey]} {old s3 [Decrypt]}]"},
+		{encrypted(keyPrefix + "old"), doctor.Produce, "[{old dynamodb [Decrypt]} {new s3 [Decrypt GenerateDataKey]} {old s3 [Decrypt]}]"},
 		{encrypted(keyPrefix + "other"), doctor.Leader, "[{new s3 [Decrypt]} {old s3 [Decrypt]} {other s3 [Decrypt]}]"},
 	} {
 		got := strings.NewReplacer(keyPrefix, "", "kms:", "").Replace(fmt.Sprint(doctor.KeyRightsOf(c.facts, c.fn)))

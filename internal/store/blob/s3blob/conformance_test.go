@@ -36,6 +36,8 @@ type endpoint struct {
 	adapt func(o *s3.Options)
 	// fallback is s3blob.Options.FallbackChecksums. ignoresCRC is set if the endpoint needs it.
 	fallback, ignoresCRC bool
+	// kmsKey is s3blob.Options.KMSKey.
+	kmsKey string
 	// compositeOnly is set if the endpoint lacks full-object checksums for multipart uploads, as MiniStack 1.5.33 does.
 	compositeOnly bool
 	// guessesTypes is set if the endpoint derives a type from the content of a PUT that has none.
@@ -48,7 +50,7 @@ type endpoint struct {
 
 // options returns the options of a store at the endpoint, with the smallest parts.
 func (e endpoint) options() s3blob.Options {
-	return s3blob.Options{PartBytes: s3blob.MinPartBytes, FallbackChecksums: e.fallback}
+	return s3blob.Options{PartBytes: s3blob.MinPartBytes, FallbackChecksums: e.fallback, KMSKey: e.kmsKey}
 }
 
 // client returns a client that uses transport, or the default transport if that is nil.

@@ -9,6 +9,7 @@
 //     them, and batches have their own.
 //   - A presigned put binds method, key, length, condition, and the checksums that were announced. A presigned part
 //     binds the upload and the part's number instead of the condition.
+//   - Every request that creates an object names Options.KMSKey, or, without one, no encryption at all.
 //   - No call reads an object to compute its checksum.
 //
 // Limitations of S3:

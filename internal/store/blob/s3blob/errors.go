@@ -1,6 +1,7 @@
 package s3blob
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -138,8 +139,8 @@ func (c call) fail(w *attemptTracker, err error) *queue.Error {
 		return e
 	}
 	e.Kind, e.Message = kindOf(status, code)
-	if api, ok := errors.AsType[smithy.APIError](err); ok && code == "AccessDenied" && strings.Contains(api.ErrorMessage(), "kms:") {
-		e.Message = "the credentials may not use the KMS key: allow kms:Decrypt and kms:GenerateDataKey, also in the key's policy"
+	if api, ok := errors.AsType[smithy.APIError](err); ok && code == "AccessDenied" {
+		e.Message = cmp.Or(explainDenial(api.ErrorMessage()), e.Message)
 	}
 	switch {
 	case e.Kind == queue.KindNotFound:
@@ -151,6 +152,17 @@ func (c call) fail(w *attemptTracker, err error) *queue.Error {
 		e.Kind = queue.KindOutcomeUnknown
 	}
 	return e
+}
+
+// explainDenial returns advice for the message of an AccessDenied, or "". The message itself names roles and accounts.
+func explainDenial(message string) string {
+	switch {
+	case strings.Contains(message, "kms:"):
+		return "the credentials may not use the KMS key: allow kms:Decrypt and kms:GenerateDataKey, also in the key's policy"
+	case strings.Contains(message, "s3:PutObject") && strings.Contains(message, "explicit deny"):
+		return "a policy denies the write: if it demands a KMS key, name that key with the stack's kmsKey, or with --aws --kms-key"
+	}
+	return ""
 }
 
 // partialDeleteError returns the error for a DeleteObjects call that failed for some keys.

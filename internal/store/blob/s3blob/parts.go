@@ -53,14 +53,16 @@ func (s *Store) putParts(ctx context.Context, o object, in *partReader, first []
 func (up *upload) start(ctx context.Context, metadata map[string]string, contentType string) (err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	w := &attemptTracker{}
-	out, err := up.store.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
+	in := &s3.CreateMultipartUploadInput{
 		Bucket: up.store.bucket, Key: &up.key, Metadata: metadata,
 		// Some stores guess a type if the request has none.
 		ContentType: aws.String(cmp.Or(contentType, blob.UnknownType)),
 		// Request a full-object checksum instead of a composite one, because that is what all other code computes.
 		ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c, ChecksumType: types.ChecksumTypeFullObject,
-	}, callOptions(w))
+	}
+	in.ServerSideEncryption, in.SSEKMSKeyId = Encryption(up.store.kmsKey)
+	w := &attemptTracker{}
+	out, err := up.store.client.CreateMultipartUpload(ctx, in, callOptions(w))
 	if err == nil && aws.ToString(out.UploadId) == "" {
 		err = errors.New("the response has no upload ID: it is not from S3")
 	}

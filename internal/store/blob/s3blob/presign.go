@@ -21,7 +21,7 @@ const maxPresign = 7 * 24 * time.Hour
 // emptyMD5 is the Content-MD5 of an empty body.
 const emptyMD5 = "1B2M2Y8AsgTpgAmY7PhCfg=="
 
-// PresignPut implements blob.Presigner. The length, If-None-Match and the checksums are in the
+// PresignPut implements blob.Presigner. The length, If-None-Match, the checksums and the KMS key are in the
 // request's headers, and signed. Content-Type is not signed, so the client may send any, and S3 keeps it.
 func (s *Store) PresignPut(ctx context.Context, key string, want blob.Expected, expires time.Time) (blob.Request, error) {
 	const op = "presign put"
@@ -35,6 +35,7 @@ func (s *Store) PresignPut(ctx context.Context, key string, want blob.Expected, 
 	in := &s3.PutObjectInput{
 		Bucket: s.bucket, Key: &key, ContentLength: &want.Size, IfNoneMatch: aws.String(noneMatch), ContentMD5: s.announcedMD5(want),
 	}
+	in.ServerSideEncryption, in.SSEKMSKeyId = Encryption(s.kmsKey)
 	if want.HasCRC32C {
 		in.ChecksumCRC32C = formatSum(want.CRC32C)
 	}

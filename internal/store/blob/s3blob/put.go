@@ -141,10 +141,12 @@ func (s *Store) putInput(o object, data []byte) *s3.PutObjectInput {
 }
 
 func (s *Store) overwriteInput(o object, data []byte) *s3.PutObjectInput {
-	return &s3.PutObjectInput{
+	in := &s3.PutObjectInput{
 		Bucket: s.bucket, Key: &o.key, Body: bytes.NewReader(data), ContentLength: aws.Int64(int64(len(data))),
 		ChecksumCRC32C: formatSum(o.sum), Metadata: s.metadata(o),
 	}
+	in.ServerSideEncryption, in.SSEKMSKeyId = Encryption(s.kmsKey)
+	return in
 }
 
 // resolve determines the outcome of a write that failed with err, and returns a nil error if S3 has our object. It

@@ -47,6 +47,8 @@ type Options struct {
 	// FallbackChecksums supports stores that ignore CRC32C checksums, such as SeaweedFS. Every write then also has a
 	// Content-MD5 header for the store to verify, and keeps the CRC32C in the object's metadata.
 	FallbackChecksums bool
+	// KMSKey is the key that every write names, presigned ones too. If it is empty, the bucket's default encryption applies.
+	KMSKey string
 	// StallTimeout replaces the deadline of Get, Overwrite, List and Delete, which assumes a fast link, with a limit on the time
 	// without progress. The client must send its requests through stall.Do. 0 means the deadline of queue.StoreOperation.
 	StallTimeout time.Duration
@@ -61,6 +63,7 @@ type Store struct {
 	ids         *queue.IDs
 	clock       queue.Clock
 	partBytes   int64
+	kmsKey      string
 
 	fallbackChecksums bool
 	stallTimeout      time.Duration
@@ -105,7 +108,7 @@ func New(client *s3.Client, bucket string, opts Options) (*Store, error) {
 	return &Store{
 		client: client, presigner: newPresignClient(opts.PresignClient, opts.Clock), credentials: client.Options().Credentials,
 		bucket: aws.String(bucket), ids: opts.IDs, clock: opts.Clock, partBytes: opts.PartBytes, fallbackChecksums: opts.FallbackChecksums,
-		stallTimeout: opts.StallTimeout,
+		kmsKey: opts.KMSKey, stallTimeout: opts.StallTimeout,
 	}, nil
 }
 

@@ -52,6 +52,8 @@ type account struct {
 	stack   fakeStack
 	// keepDays is the bucket's window, or 0 if it has no versioning.
 	keepDays int
+	// kmsKey is the stack's key, which the bucket demands of every write.
+	kmsKey string
 }
 
 type fakeTable struct {
@@ -205,7 +207,7 @@ func (a *account) s3(r *http.Request) any {
 			"<NoncurrentDays>%d</NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>", a.keepDays)
 	}
 	w := httptest.NewRecorder()
-	a.objects.ServeHTTP(w, r)
+	fakes3.DemandKey(a.objects, a.kmsKey).ServeHTTP(w, r)
 	return w
 }
 
@@ -213,6 +215,9 @@ type object = map[string]any
 
 func (a *account) function() any {
 	env := object{"SPILLWAY_TABLE": a.stack.table, "SPILLWAY_BUCKET": bucket}
+	if a.kmsKey != "" {
+		env["SPILLWAY_KMS_KEY"] = a.kmsKey
+	}
 	if a.stack.honorsGate {
 		env["SPILLWAY_HONORS_DELETION_GATE"] = "true"
 	}

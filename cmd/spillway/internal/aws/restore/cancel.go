@@ -31,7 +31,7 @@ func (r *Restorer) Cancel(ctx context.Context, o Options) (*Result, error) {
 	if err := o.Confirm(ctx, effect); err != nil {
 		return nil, err
 	}
-	stores, err := r.openReadable(ctx, j.OldTable, j.Bucket)
+	stores, err := r.openReadable(ctx, j.OldTable, s)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +43,7 @@ func (r *Restorer) Cancel(ctx context.Context, o Options) (*Result, error) {
 	if !j.Time.IsZero() {
 		j.Commands.DeleteUnusedTable = r.deleteTableCommand(j.NewTable)
 	}
-	if err := r.saveJournal(ctx, j); err != nil {
+	if err := r.saveJournal(ctx, s, j); err != nil {
 		return nil, err
 	}
 	return &j.Result, nil

@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -63,12 +64,13 @@ func (r *Restorer) getJournal(ctx context.Context, bucket string) (data []byte, 
 }
 
 // saveJournal stores j unless another command has changed the journal.
-func (r *Restorer) saveJournal(ctx context.Context, j *journal) error {
+func (r *Restorer) saveJournal(ctx context.Context, s *stack, j *journal) error {
 	data, err := json.Marshal(j)
 	if err != nil {
 		return err
 	}
 	in := &s3.PutObjectInput{Bucket: &j.Bucket, Key: aws.String(journalKey), Body: bytes.NewReader(data), IfMatch: j.etag}
+	in.ServerSideEncryption, in.SSEKMSKeyId = s3blob.Encryption(s.kmsKey)
 	if j.etag == nil {
 		in.IfNoneMatch = aws.String("*")
 	}

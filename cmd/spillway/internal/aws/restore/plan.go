@@ -103,7 +103,7 @@ func (r *Restorer) planSwitch(ctx context.Context, s *stack, j, latest *journal,
 	if err := r.checkKeyUsable(ctx, s, j.NewTable); err != nil {
 		return err
 	}
-	stores, err := r.openStores(j.NewTable, s.bucket)
+	stores, err := r.openStores(j.NewTable, s)
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (r *Restorer) checkSwitchable(ctx context.Context, s *stack) error {
 		return conflict(s.name, "its table %s no longer exists; restore that table's backup in DynamoDB, and switch to the result: %s",
 			s.table, s.Manager.SwitchStore(s.bucket, "RESTORED", s.table))
 	}
-	stores, err := r.openReadable(ctx, s.table, s.bucket)
+	stores, err := r.openReadable(ctx, s.table, s)
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (r *Restorer) checkSwitchable(ctx context.Context, s *stack) error {
 // checkChosen fails if the bucket belongs to neither the stack's table nor to target, which may be empty. The stack may then run on a
 // copy beside the original, from which a restore would take the bucket.
 func (r *Restorer) checkChosen(ctx context.Context, s *stack, target string) error {
-	stores, err := r.openStores(s.table, s.bucket)
+	stores, err := r.openStores(s.table, s)
 	if err != nil {
 		return err
 	}

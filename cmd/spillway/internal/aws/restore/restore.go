@@ -92,13 +92,13 @@ type run struct {
 func (r *run) execute(ctx context.Context) (err error) {
 	j := r.journal
 	j.State, j.Commands = StateUnfinished, r.commandsToContinue()
-	if r.oldStores, err = r.openStores(j.OldTable, j.Bucket); err != nil {
+	if r.oldStores, err = r.openStores(j.OldTable, r.stack); err != nil {
 		return err
 	}
-	if r.newStores, err = r.openStores(j.NewTable, j.Bucket); err != nil {
+	if r.newStores, err = r.openStores(j.NewTable, r.stack); err != nil {
 		return err
 	}
-	if err := r.saveJournal(ctx, j); err != nil {
+	if err := r.saveJournal(ctx, r.stack, j); err != nil {
 		return err
 	}
 	r.Progress("if this is interrupted, resume it from any machine with: " + j.Commands.Resume)
@@ -160,7 +160,7 @@ func (r *run) prepare(ctx context.Context) error {
 	if j.Common == nil {
 		j.Common = j.Snapshot.ends()
 	}
-	return r.saveJournal(ctx, j)
+	return r.saveJournal(ctx, r.stack, j)
 }
 
 func (r *run) awaitTable(ctx context.Context) error {
@@ -249,7 +249,7 @@ func (r *run) finish(ctx context.Context) error {
 	if !j.OldTableDeleted {
 		finished.Commands = Commands{GoBack: r.command(j.Stack, "--table "+j.OldTable), DeleteUnusedTable: r.deleteTableCommand(j.OldTable)}
 	}
-	if err := r.saveJournal(ctx, &finished); err != nil {
+	if err := r.saveJournal(ctx, r.stack, &finished); err != nil {
 		return err
 	}
 	*j = finished

@@ -68,15 +68,15 @@ func New(c Config) *Restorer {
 	}
 }
 
-// openStores opens a table with its bucket. The drivers must see every attempt of a write, so their requests do not wait for
+// openStores opens a table with the stack's bucket. The drivers must see every attempt of a write, so their requests do not wait for
 // an outage to end.
-func (r *Restorer) openStores(table, bucket string) (*cloud.Stores, error) {
-	return cloud.New(r.AWS, cloud.Config{Table: table, Bucket: bucket, Attempts: storeAttempts})
+func (r *Restorer) openStores(table string, s *stack) (*cloud.Stores, error) {
+	return cloud.New(r.AWS, cloud.Config{Table: table, Bucket: s.bucket, KMSKey: s.kmsKey, Attempts: storeAttempts})
 }
 
 // openReadable is openStores for a table that exists. It refuses one of a newer format.
-func (r *Restorer) openReadable(ctx context.Context, table, bucket string) (*cloud.Stores, error) {
-	stores, err := r.openStores(table, bucket)
+func (r *Restorer) openReadable(ctx context.Context, table string, s *stack) (*cloud.Stores, error) {
+	stores, err := r.openStores(table, s)
 	if err != nil {
 		return nil, err
 	}

@@ -22,6 +22,8 @@ type stack struct {
 	table, bucket string
 	// createdStore reports that the stack has created them.
 	createdStore bool
+	// kmsKey is the key that writes to the bucket name, or empty.
+	kmsKey string
 }
 
 func conflict(stack, format string, args ...any) error {
@@ -55,6 +57,7 @@ func (r *Restorer) readStack(ctx context.Context, address string) (*stack, error
 	s := &stack{Deployment: found, name: found.Address}
 	if found.Settings != nil {
 		s.table, s.bucket, s.createdStore = found.Outputs["TableName"], found.Outputs["BucketName"], found.Settings["table"] == ""
+		s.kmsKey = found.Settings[deployed.KeySetting]
 		return s, nil
 	}
 	compactor, err := r.readCompactor(ctx, s)
@@ -65,6 +68,7 @@ func (r *Restorer) readStack(ctx context.Context, address string) (*stack, error
 		return nil, conflict(s.name, "the environment of its compactor names no table and bucket, or you may not decrypt it")
 	}
 	s.table, s.bucket, s.createdStore = compactor.Table, compactor.Bucket, compactor.CreatedStore
+	s.kmsKey = compactor.KMSKey
 	return s, nil
 }
 

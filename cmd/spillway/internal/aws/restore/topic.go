@@ -49,7 +49,7 @@ func (r *Restorer) RestoreTopic(ctx context.Context, o Options, req topicrestore
 	if latest.isPending(s) { // its switch would lose the topic again
 		return nil, r.otherRestoreError(s, latest)
 	}
-	live, err := r.openReadable(ctx, s.table, s.bucket)
+	live, err := r.openReadable(ctx, s.table, s)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func (r *Restorer) checkTopicRestore(ctx context.Context, s *stack, live *cloud.
 func (r *Restorer) copyTopic(
 	ctx context.Context, s *stack, live *cloud.Stores, table string, o Options, req topicrestore.Request,
 ) (*topicrestore.Report, error) {
-	copied, err := r.openReadable(ctx, table, s.bucket)
+	copied, err := r.openReadable(ctx, table, s)
 	if err != nil {
 		return nil, err
 	}

@@ -38,6 +38,7 @@ const (
 	EnvOutbox       = "SPILLWAY_OUTBOX"
 	EnvTable        = "SPILLWAY_TABLE"
 	EnvBucket       = "SPILLWAY_BUCKET"
+	EnvKMSKey       = "SPILLWAY_KMS_KEY"
 )
 
 // Defaults of serve --listen, --endpoint and --timeout.

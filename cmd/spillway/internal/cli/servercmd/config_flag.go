@@ -51,7 +51,7 @@ func (s *ConfiguredServer) ApplyStorage(fs *pflag.FlagSet) error {
 	case fs.Changed("postgres"):
 		return nil
 	case s.flags.storage.AWS || fs.Changed("aws"):
-		return s.copyFlags(fs, "aws", "table", "bucket", "region")
+		return s.copyFlags(fs, "aws", "table", "bucket", "region", "kms-key")
 	}
 	return s.copyFlags(fs, "data")
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 )
@@ -25,7 +26,7 @@ type Flags struct {
 	Bucket                 cloud.BucketConfig
 	pathStyle              bool
 	AWS                    bool
-	Table                  string
+	Table, kmsKey          string
 	// UsesBackup is set if the command uses a backup in a bucket, to which BackupOptions then apply as well.
 	UsesBackup bool
 }
@@ -61,6 +62,8 @@ func (f *Flags) RegisterPostgres(fs *pflag.FlagSet) {
 func (f *Flags) RegisterAWS(fs *pflag.FlagSet, usage string) {
 	fs.BoolVar(&f.AWS, "aws", false, usage)
 	fs.StringVar(&f.Table, "table", "", "`name` of the DynamoDB table (or "+app.EnvTable+")")
+	fs.StringVar(&f.kmsKey, "kms-key", "",
+		"with --aws, `ARN` of the KMS key that writes to the bucket name, such as a stack's kmsKey (or "+app.EnvKMSKey+"; default: the bucket's own encryption)")
 }
 
 // Shared returns the storage that the flags of c and their variables name, or nil if they name none. It is for
@@ -153,6 +156,8 @@ func (s Selection) Resolve() (*fleet.Storage, error) {
 	switch {
 	case s.AWS:
 		return s.onAWS()
+	case s.Explicit("kms-key") && s.kmsKey != "":
+		return nil, exit.Usagef("--kms-key: only with --aws")
 	case s.FlagSet.Name() == "doctor": // doctor takes the names of AWS resources without --aws
 	case s.Explicit("table") && s.Table != "":
 		return nil, exit.Usagef("--table: only with --aws")
@@ -172,6 +177,7 @@ func (s Selection) onAWS() (*fleet.Storage, error) {
 	storage := &fleet.Storage{
 		Table:  cmp.Or(s.Table, app.Getenv(s.LookupEnv, app.EnvTable)),
 		Bucket: cloud.BucketConfig{Name: cmp.Or(s.Bucket.Name, app.Getenv(s.LookupEnv, app.EnvBucket)), Region: s.Bucket.Region},
+		KMSKey: cmp.Or(s.kmsKey, app.Getenv(s.LookupEnv, app.EnvKMSKey)),
 	}
 	switch {
 	case s.Explicit("data"):
@@ -180,6 +186,8 @@ func (s Selection) onAWS() (*fleet.Storage, error) {
 		return nil, exit.Usagef("--table: required with --aws; or set %s", app.EnvTable)
 	case storage.Bucket.Name == "":
 		return nil, exit.Usagef("--bucket: required with --aws; or set %s", app.EnvBucket)
+	case storage.KMSKey != "" && !awsarn.IsKMSKey(storage.KMSKey):
+		return nil, exit.Usagef("--kms-key: %s", awsarn.KMSKeyRule)
 	}
 	return storage, nil
 }
@@ -189,7 +197,7 @@ func (s Selection) onPostgres() (_ *fleet.Storage, err error) {
 	if !s.Explicit("postgres") {
 		selector = app.EnvPostgres
 	}
-	for _, flag := range []string{"data", "aws", "table", "stack"} {
+	for _, flag := range []string{"data", "aws", "table", "kms-key", "stack"} {
 		if flag == "aws" && s.AWS || flag != "aws" && s.Explicit(flag) {
 			return nil, exit.Usagef("--%s: cannot be used with %s", flag, selector)
 		}
