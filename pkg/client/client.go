@@ -109,6 +109,7 @@ type Client struct {
 	ownTransport   *http.Transport // the transport that New created; nil if the caller passed an HTTPClient
 
 	isolator isolator
+	waiters  waiters
 }
 
 // New returns a client of the server at endpoint, such as "http://127.0.0.1:8080". A path in endpoint is used as a
@@ -153,6 +154,7 @@ func New(endpoint string, o Options) (*Client, error) {
 		maxBody: int64(cmp.Or(o.MaxRequestBytes, queue.MaxRequestBytes)),
 		retry:   retry, clock: o.Clock, ids: queue.NewIDs(source), logger: cmp.Or(o.Logger, slog.Default()),
 		parts: newFairLimiter(false), buffers: &bufferPool{fairLimiter: newFairLimiter(true)},
+		waiters: waiters{byKey: make(map[waiterKey]*waiter)},
 	}
 	o.OnWarning = guardHook(c, "OnWarning", o.OnWarning)
 	c.tracer, c.warnings.onWarning = o.Tracer, o.OnWarning

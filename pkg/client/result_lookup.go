@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"strconv"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -57,8 +57,8 @@ type JobStatus struct {
 
 // ResultOptions are the optional arguments of GetResult and WaitForResult.
 type ResultOptions struct {
-	// ResultTopic is the subscription's result topic. If it is empty, each call reads it from the subscription, which costs a request
-	// and needs the right to do so.
+	// ResultTopic is the subscription's result topic. If it is empty, it is read from the subscription, which costs a request
+	// and needs the right to do so. Concurrent waits share what was read.
 	ResultTopic string
 }
 
@@ -82,62 +82,49 @@ func (c *Client) GetResult(ctx context.Context, topic, subscription, id string, 
 	if err != nil {
 		return nil, err
 	}
-	return c.lookUpResult(ctx, resultTopic, topic, subscription, id, 0)
-}
-
-// WaitForResult is GetResult, but waits until the job is no longer pending, with or without a result, or until ctx ends. Once the
-// server has responded, it also waits through outages.
-func (c *Client) WaitForResult(ctx context.Context, topic, subscription, id string, o ResultOptions) (*JobStatus, error) {
-	resultTopic, err := c.resultTopicOf(ctx, topic, subscription, o)
-	if err != nil {
-		return nil, err
-	}
-	var status *JobStatus
-	err = c.pollUntil(ctx, opGetResult, func() (done bool, err error) {
-		status, err = c.lookUpResult(ctx, resultTopic, topic, subscription, id, queue.MaxWait)
-		return err == nil && status.State != JobPending, err
+	var response wire.JobResult
+	err = c.onTopic(ctx, resultTopic, &request{
+		op: opGetResult, method: http.MethodGet, path: topicPath(resultTopic, "results", id), out: &response,
+		query: queryOf("topic", topic, "subscription", subscription),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return status, nil
+	return c.statusWithResult(resultTopic, &response)
+}
+
+// WaitForResult is GetResult, but waits until the job is no longer pending, with or without a result, or until ctx ends. Once the
+// server has responded, it also waits through outages. Concurrent calls for one subscription share requests, up to 200 jobs in each.
+func (c *Client) WaitForResult(ctx context.Context, topic, subscription, id string, o ResultOptions) (*JobStatus, error) {
+	outcome := c.awaitJob(ctx, waiterKey{resultTopic: o.ResultTopic, topic: topic, subscription: subscription}, id)
+	if outcome.err != nil {
+		return nil, outcome.err
+	}
+	return c.statusWithResult(outcome.resultTopic, outcome.job)
 }
 
 // WaitForEnd waits until the subscription has finished all messages of its sealed topic, or until ctx ends. If the subscription has a
 // completion topic, it also waits for the announcement, and Status.Completion then has the totals. It polls the status at intervals
 // that grow to RetryPolicy.MaxDelay. Once the server has responded, it also waits through outages.
 func (c *Client) WaitForEnd(ctx context.Context, topic, subscription string) (*Subscription, error) {
-	var sub *Subscription
-	err := c.pollUntil(ctx, "wait for the end", func() (done bool, err error) {
-		sub, err = c.GetSubscription(ctx, topic, subscription)
-		s := sub.Status
-		return err == nil && s != nil && s.End && (s.Totals == nil || s.Completion != nil), err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return sub, nil
-}
-
-// pollUntil repeats poll, with backoff, until it is done. Any error of the first call is final, because the address may be wrong.
-func (c *Client) pollUntil(ctx context.Context, op string, poll func() (done bool, err error)) error {
+	const op = "wait for the end"
 	for calls := 1; ; calls++ {
 		began := time.Now()
-		done, err := poll()
-		switch {
-		case done:
-			return nil
+		sub, err := c.GetSubscription(ctx, topic, subscription)
+		switch s := sub.Status; {
+		case err == nil && s != nil && s.End && (s.Totals == nil || s.Completion != nil):
+			return sub, nil
 		case ctx.Err() != nil:
-			return canceled(ctx, op)
-		case err != nil && (calls == 1 || !isTransient(err)):
-			return err
+			return nil, canceled(ctx, op)
+		case err != nil && (calls == 1 || !isTransient(err)): // at first, the address may be wrong
+			return nil, err
 		}
 		delay := c.retryDelay(calls, err)
 		if err == nil {
-			delay -= time.Since(began) // a long poll has waited already
+			delay -= time.Since(began)
 		}
 		if delay > 0 && !sleepUntilDone(ctx, delay) {
-			return canceled(ctx, op)
+			return nil, canceled(ctx, op)
 		}
 	}
 }
@@ -158,19 +145,9 @@ func (c *Client) resultTopicOf(ctx context.Context, topic, subscription string, 
 	}}
 }
 
-func (c *Client) lookUpResult(ctx context.Context, resultTopic, topic, subscription, id string, wait time.Duration) (*JobStatus, error) {
-	var response wire.JobResult
-	r := &request{
-		op: opGetResult, method: http.MethodGet, path: topicPath(resultTopic, "results", id), out: &response, wait: wait,
-		query: queryOf("topic", topic, "subscription", subscription),
-	}
-	if wait > 0 {
-		r.query.Set("wait", strconv.Itoa(int(wait.Seconds())))
-	}
-	if err := c.onTopic(ctx, resultTopic, r); err != nil {
-		return nil, err
-	}
-	status, err := jobStatusOf(opGetResult, &response)
+// statusWithResult converts a lookup. The status shares no memory with it that a caller could change.
+func (c *Client) statusWithResult(resultTopic string, response *wire.JobResult) (*JobStatus, error) {
+	status, err := jobStatusOf(opGetResult, response)
 	switch {
 	case err != nil:
 		return nil, err
@@ -194,7 +171,7 @@ func jobStatusOf(op string, in *wire.JobResult) (*JobStatus, error) {
 		return nil, malformed(op, errors.New("no state"))
 	}
 	return &JobStatus{
-		State: in.State, Phase: in.Phase, ID: in.JobID, Key: key, Attempts: in.Attempts, Reason: in.Reason, Progress: in.Progress,
+		State: in.State, Phase: in.Phase, ID: in.JobID, Key: key, Attempts: in.Attempts, Reason: in.Reason, Progress: slices.Clone(in.Progress),
 		Due: in.DueAt.Millis().Time(), Detail: in.Detail,
 	}, nil
 }
