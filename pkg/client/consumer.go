@@ -92,7 +92,8 @@ type ConsumerOptions struct {
 	// Default: no limit.
 	DrainTimeout time.Duration
 	// AckLinger is how long an ack waits to share a request with the next claim or with other acks, up to 1 s. Default:
-	// 5 ms, and up to 300 ms while the Consumer is so busy that another claim will follow.
+	// 5 ms, and up to 300 ms while the Consumer is so busy that another claim will follow. By default, the ack of a result or
+	// of a job in a job queue does not wait if the Consumer holds no other message.
 	AckLinger time.Duration
 	// Limit ends Run after this many messages were passed to handlers, successfully or not. No more are
 	// claimed. Default: no limit.

@@ -470,3 +470,35 @@ func TestJobsOfASynchronousTrigger(t *testing.T) {
 		}
 	})
 }
+
+func TestAckOfALoneJobDoesNotLinger(t *testing.T) {
+	t.Parallel()
+	const takes = 10 * time.Millisecond
+	for name, row := range map[string]struct {
+		features string
+		result   any
+		linger   time.Duration
+	}{
+		"result":       {serverFeatures, "done", 0},
+		"no result":    {serverFeatures, nil, 0},
+		"no job queue": {"", nil, defaultAckLinger},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			faketime.Test(t, func(t *testing.T) {
+				s := newJobFake(t, row.features, 1)
+				began, acked := time.Now(), make(chan time.Duration, 1)
+				o := ConsumerOptions{OnResult: func(*Received, error) { acked <- time.Since(began) }}
+				r := consume(t, s, o, Returning(func(context.Context, *Received) (any, error) {
+					time.Sleep(takes)
+					return row.result, nil
+				}))
+				if took := <-acked; took != takes+row.linger {
+					t.Errorf("the ack came after %v, want %v", took, takes+row.linger)
+				}
+				r.cancel()
+				r.finish()
+			})
+		})
+	}
+}

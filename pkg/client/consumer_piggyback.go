@@ -40,7 +40,25 @@ func (a *piggybackAcks) lock() {
 func (r *consumerRun) acknowledge(d *delivery) {
 	if r.options.NoAck || !r.piggyback(d) {
 		r.queueSettle(settleItem{d: d, ack: true})
+		return
 	}
+	if d.result.job == nil {
+		return
+	}
+	// The job's sender may be waiting, and no claim follows an open long poll soon.
+	r.mu.Lock()
+	isUrgent := len(r.polls) > 0 && r.isLastToSettle()
+	r.mu.Unlock()
+	if isUrgent {
+		r.piggybacked.lock()
+		defer r.piggybacked.mu.Unlock()
+		r.flushPiggybacked()
+	}
+}
+
+// isLastToSettle reports whether an ack would linger in vain, because its handler has the only message of the run. The caller holds r.mu.
+func (r *consumerRun) isLastToSettle() bool {
+	return r.held == 1 && r.adaptiveAcks && !r.metered.Load() && r.piggybacked.claims.Load() == 0
 }
 
 // piggyback holds an ack for the next claim. It returns false if the ack needs a request of its own.

@@ -19,6 +19,8 @@ type resultItem struct {
 	result *JobResult
 	// acked, unless nil, receives whether the ack has succeeded.
 	acked chan bool
+	// urgent means that the ack must not linger, because its slot waits for it or no other can follow soon.
+	urgent bool
 }
 
 // keepClaim implements claimOwner.
@@ -41,10 +43,11 @@ func (r *consumerRun) resultWait() context.Context {
 func (r *consumerRun) ackWithResult(s *slot, d *delivery, result *JobResult) {
 	r.mu.Lock()
 	hasFollowers := s.followers != nil
+	item := resultItem{d: d, result: result, urgent: r.isLastToSettle()}
 	r.mu.Unlock()
-	item := resultItem{d: d, result: result}
 	if hasFollowers || result.encodedSize() > maxUnawaitedResultBytes {
 		item.acked = make(chan bool, 1)
+		item.urgent = true
 	}
 	d.result.keepsClaim.Store(true)
 	sendOrAbandon(r, r.toAckWithResult, item)
@@ -79,7 +82,7 @@ func (r *consumerRun) resultLoop(ctx context.Context) {
 // gatherResults collects next and the items that arrive within AckLinger, up to the size of a request.
 func (r *consumerRun) gatherResults(next resultItem) []resultItem {
 	began, due := time.Now(), time.After(r.options.AckLinger)
-	items, size, urgent := []resultItem{next}, next.result.encodedSize(), next.acked != nil
+	items, size, urgent := []resultItem{next}, next.result.encodedSize(), next.urgent
 	for len(items) < maxSettle && size < maxResultRequestBytes/2 && (!urgent || len(r.toAckWithResult) > 0) {
 		select {
 		case more, ok := <-r.toAckWithResult:
@@ -88,7 +91,7 @@ func (r *consumerRun) gatherResults(next resultItem) []resultItem {
 			}
 			items = append(items, more)
 			size += more.result.encodedSize()
-			urgent = urgent || more.acked != nil
+			urgent = urgent || more.urgent
 		case <-due:
 			if time.Since(began) >= busyAckLinger || !r.moreResultsFollow() {
 				return items
