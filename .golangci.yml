@@ -8,7 +8,7 @@ run:
   # A small CI machine has two cores.
   concurrency: 2
   # Without these tags the linters would not see the suites that need more than Go.
-  build-tags: [localstack, rie, peers, clients, moreclients, packaging, postgres, browser, cfnlint, release, versitygw, s3endpoint]
+  build-tags: [localstack, rie, peers, clients, moreclients, packaging, postgres, browser, cfnlint, release, versitygw, localstacks3, s3endpoint]
 
 issues:
   # Show everything at once.

@@ -271,7 +271,7 @@ vet: ## run go vet
 	@go vet -tags localstack,release ./localstack-tests/...
 	@go vet -tags cfnlint ./infra
 	@go vet -tags rie ./functions/contract
-	@go vet -tags versitygw,s3endpoint ./internal/store/blob/s3blob
+	@go vet -tags versitygw,localstacks3,s3endpoint ./internal/store/blob/s3blob ./localstack-tests/s3
 	@go vet -tags postgres $(postgres_packages)
 	@go vet -tags clients,moreclients,postgres ./tests/external/clients ./tests/external/duckdb ./tests/compat
 	@go vet -tags release,packaging,postgres ./tests/external/packaging
@@ -366,9 +366,10 @@ test-console: console-check docs ## lint and type-check the web console, and tes
 	@go test -tags browser -count=1 -timeout 15m $(TESTFLAGS) ./tests/external/console ./tools/site
 
 .PHONY: test-s3
-test-s3: ## run the S3 driver's conformance suite against versitygw
+test-s3: ## run the S3 driver's conformance suite against versitygw and LocalStack, and a server on LocalStack's S3 (needs Python)
 	@tools/versitygw
-	@go test -tags versitygw -count=1 -run '^TestVersitygw$$' $(TESTFLAGS) ./internal/store/blob/s3blob
+	@tools/servers localstack
+	@go test -tags versitygw,localstacks3 -count=1 -run '^Test(Versitygw|LocalStack)' $(TESTFLAGS) ./internal/store/blob/s3blob ./localstack-tests/s3
 
 .PHONY: test-rie
 test-rie: ## run the built functions under AWS's emulator of the Lambda runtime

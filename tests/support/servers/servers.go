@@ -1,6 +1,6 @@
-// Package servers runs the real servers that tools/servers installs, for tests with the build tag postgres.
+// Package servers runs the real servers that tools/servers installs, for tests with the build tag postgres or localstacks3.
 //
-// Every server listens on a free port of 127.0.0.1, requires a password unless it is a proxy or etcd, and is stopped when its test ends.
+// Every server listens on a free port of 127.0.0.1, requires a password unless it is a proxy, etcd or LocalStack, and is stopped when its test ends.
 package servers
 
 import (

@@ -28,8 +28,8 @@ func TestWritesNameTheKeyOrNoEncryption(t *testing.T) {
 	}
 }
 
-// everyKindOfWrite stores an object in each way but presigned parts, and returns the bucket.
-func everyKindOfWrite(t *testing.T, e endpoint) string {
+// everyKindOfWrite stores an object in each way but presigned parts.
+func everyKindOfWrite(t *testing.T, e endpoint) {
 	ctx, bucket := t.Context(), newBucket(t, e)
 	s := newStore(t, e.client(nil), bucket, e.options())
 	small, large := []byte("123456789"), randomBytes(s3blob.MinPartBytes+1)
@@ -42,7 +42,6 @@ func everyKindOfWrite(t *testing.T, e endpoint) string {
 	}
 	wantKind(t, s.Overwrite(ctx, "files/overwritten", small), success)
 	wantStatus(t, presignPut(t, s, "uploads/t/presigned", small), small, http.StatusOK)
-	return bucket
 }
 
 func TestUploadInPartsSurvivesAChangeOfTheKey(t *testing.T) {
