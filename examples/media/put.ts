@@ -9,13 +9,9 @@ export async function put(to: { url: string; method: string; headers: object }, 
     request.upload.addEventListener("progress", (event) => (progress.value = event.loaded / event.total));
     request.send(file);
     await new Promise((resolve) => request.addEventListener("loadend", resolve));
-    if ([200, 201, 204].includes(request.status) || wasStoredBefore(request)) return;
+    // 412, and Spillway's code "exists", mean that an earlier attempt has stored the file. A bucket's 409 has stored nothing.
+    if ([200, 201, 204, 412].includes(request.status) || /"code":\s*"exists"/.test(request.responseText)) return;
     if (attempt === 3) throw new Error(`the upload failed with status ${request.status}`);
     await new Promise((resolve) => setTimeout(resolve, 1000 * attempt));
   }
-}
-
-/** Whether an earlier attempt, whose response was lost, has stored the file. A bucket's 409 only means that two attempts have collided. */
-function wasStoredBefore({ status, responseText }: XMLHttpRequest): boolean {
-  return status === 412 || (status === 409 && /"code":\s*"exists"/.test(responseText));
 }
