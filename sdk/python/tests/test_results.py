@@ -124,6 +124,20 @@ class ConsumerResults(ResultSupport, TriggerSupport):
             await self.until(lambda: len(self.proxy.bodies("ack")) == 2)
         self.assertEqual([len(ack["results"]) for ack in self.proxy.bodies("ack")], [1, 1])
 
+    async def test_claim_does_not_wait_for_handlers_that_return_results(self) -> None:
+        self.assume_fast_handlers()
+        self.enterContext(patch("spillway.dispatch.CLAIM_LINGER", 600))
+        await self.jobs("quick", "slow", "next")
+        started = []
+
+        async def handle(message: Message) -> bytes:
+            started.append(message.body)
+            await self.until(lambda: message.body != b"slow" or b"next" in started)
+            return message.body
+
+        await self.consume(handle, concurrency=2, max_messages=2)
+        self.assertEqual(sorted(await self.stored()), [b"next", b"quick", b"slow"])
+
     async def test_requests_are_split_to_fit_into_lambda(self) -> None:
         await self.jobs(*"abcdefg")
         started = []

@@ -76,6 +76,7 @@ class Dispatcher:
         self.error: BaseException | None = None
         self._changed = Wakeup()  # wakes the claim loop
         self._settled_since_claim = False
+        self._last_had_result = False  # of the latest handler that has succeeded
         self._yield_at = 0.0
         self._member = Member(self, self._make_way, self.wake)
 
@@ -149,7 +150,9 @@ class Dispatcher:
         return has_free_slot and releases_keep_up and not self.claims.results.is_backed_up()
 
     def _linger(self) -> None:
-        """Waits briefly for the handlers that are about to finish."""
+        """Waits briefly for the handlers that are about to finish, unless their acks have results, which no claim carries."""
+        if self._last_had_result and not self.claims.is_metered:
+            return
         linger = CLAIM_LINGER_METERED if self.claims.is_metered else CLAIM_LINGER
 
         def all_are_slow() -> bool:
@@ -325,6 +328,7 @@ class Dispatcher:
 
     def _settle(self, delivery: Delivery, release: Release | None) -> None:
         if release is None:
+            self._last_had_result = delivery.result is not None
             self.claims.ack(delivery)
             return
         self.claims.release([delivery], release)
