@@ -1,6 +1,8 @@
 // Command provider is the Lambda function behind the CloudFormation resource Custom::SpillwayDeclarations. It creates,
 // changes and removes topics and their parts. Whoever may invoke it is an administrator of the deployment.
 //
+// It also sets the CORS rules of the bucket, for Custom::SpillwayBucketCors.
+//
 // The key guard runs the same program, without settings or access to the stores, for Custom::SpillwayKmsKeys.
 package main
 
@@ -13,6 +15,7 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/functions/internal/provider"
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/config/stacks"
 )
 
@@ -30,6 +33,9 @@ func main() {
 			}
 			if err != nil { // unlike the other functions, this one must start, or the stack would wait for an hour
 				return stacks.Result{}, err
+			}
+			if e.ResourceType == stacks.BucketCORSType {
+				return stacks.ApplyBucketCORS(ctx, cloud.S3Client(config.AWS), e)
 			}
 			return p.Handle(ctx, e)
 		})

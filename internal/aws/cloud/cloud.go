@@ -82,7 +82,7 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 	}
 	c.Region = cfg.Region
 	cfg.Retryer = func() aws.Retryer { return retryer(c.Attempts) }
-	objects, err := s3blob.New(s3.NewFromConfig(cfg, pathStyle(cfg)), c.Bucket, s3blob.Options{KMSKey: c.KMSKey})
+	objects, err := s3blob.New(S3Client(cfg), c.Bucket, s3blob.Options{KMSKey: c.KMSKey})
 	if err != nil {
 		return nil, err
 	}
@@ -90,6 +90,9 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 		Meta: dynamometa.New(dynamodb.NewFromConfig(cfg), c.Table, dynamometa.Options{}), Blob: objects, config: c,
 	}, nil
 }
+
+// S3Client returns a client of S3, or of the emulator at cfg's endpoint.
+func S3Client(cfg aws.Config) *s3.Client { return s3.NewFromConfig(cfg, pathStyle(cfg)) }
 
 // BucketOwner returns the checker that verifies that the bucket belongs to the table. A process must claim the bucket
 // before it deletes objects.
