@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/preset"
 	"github.com/spillway-mq/spillway/internal/aws/warming"
+	"github.com/spillway-mq/spillway/internal/config/stacks"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 )
 
@@ -42,6 +43,8 @@ const (
 	warmPlaceholder                     = 7130014.0
 )
 
+const uploadOriginPlaceholder = "https://placeholder-7130017.example"
+
 const adminPlaceholder = "arn:aws:iam::000007130012:role/placeholder"
 
 const boundaryPlaceholder = "arn:aws:iam::000007130013:policy/placeholder"
@@ -55,6 +58,11 @@ const (
 
 // originPattern matches what browsers send as their origin. Any other value would match no request.
 const originPattern = `(\*|[a-z][a-z0-9+.-]*://[^/,\s]+)`
+
+const (
+	originsPattern = "(" + originPattern + "(," + originPattern + ")*)?"
+	originsRule    = "must be * or origins such as https://app.example, without a path or a final slash"
+)
 
 // parameters returns the settings that a release offers. One that changes the structure of the template also needs an
 // entry in conditions and in variants, and possibly in combinations.
@@ -95,8 +103,12 @@ func parameters() []parameter {
 		{name: "jwtAudience", about: "With auth=jwt: accepted audiences, separated by commas without spaces"},
 		{
 			name: "corsOrigins", about: "Origins that may call the API and use presigned URLs from a browser, separated by commas without spaces",
-			pattern:    "(" + originPattern + "(," + originPattern + ")*)?",
-			constraint: "must be * or origins such as https://app.example, without a path or a final slash",
+			pattern: originsPattern, constraint: originsRule, leaf: originPlaceholder,
+		},
+		{
+			name: "uploadOrigins", about: "Further origins that may use presigned URLs but not the API, separated by commas without spaces. " +
+				"Unlike corsOrigins, they may depend on a function that has a grant",
+			pattern: originsPattern, constraint: originsRule, given: uploadOriginPlaceholder, leaf: uploadOriginPlaceholder,
 		},
 		{name: "sqsKeys", about: "Complete ARN of a secret with the keys that may call the SQS and SNS APIs", pattern: "(" + awsarn.SecretPattern + ")?"},
 		{
@@ -306,6 +318,9 @@ func adoptStorage(tpl object) {
 			adopt(id, "bucket", ":s3:::")
 		case "AWS::S3::BucketPolicy":
 			r["Condition"] = "CreatesStorage"
+		case stacks.BucketCORSType:
+			section(r, "Properties")["Existing"] = when("CreatesStorage", "false", "true")
+			users = append(users, r)
 		case "AWS::Lambda::Function":
 			const created = "SPILLWAY_CREATED_STORES"
 			if environment, ok := section(r, "Properties")["Environment"].(object); ok {

@@ -57,7 +57,7 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 	t.Run("included in a CDK app", func(t *testing.T) { checkIncludedPassesCDKNag(t, tpl) })
 	t.Run("restore window and retentions", func(t *testing.T) { checkRetentions(t, tpl) })
 	parts := []map[string]any{
-		{"alarmTopic": "arn:aws:sns:us-east-1:000000000000:ops", "logLevel": "warn", "forwardAdmins": "*", "producerLinger": "0s", "sqsKeys": "arn:aws:secretsmanager:us-east-1:000000000000:secret:keys-Ab12Cd"},
+		{"alarmTopic": "arn:aws:sns:us-east-1:000000000000:ops", "logLevel": "warn", "uploadOrigins": "https://c.example,https://d.example", "forwardAdmins": "*", "producerLinger": "0s", "sqsKeys": "arn:aws:secretsmanager:us-east-1:000000000000:secret:keys-Ab12Cd"},
 		{"auth": "jwt", "jwtIssuer": "https://issuer.example", "jwtAudience": "a,b", "arch": "amd64", "logRetentionDays": "0", "permissionsBoundary": "arn:aws:iam::000000000000:policy/Boundary"},
 		{"bucket": "old-bucket", "table": "old-table", "defaultRetention": "7d,consumed=1h", "defaultMaxBacklogBytes": "2GB", "rateLimit": "5", "burstLimit": "6", "sqsRateLimit": "7", "sqsBurstLimit": "8", "oldestMessageAge": "60", "corsOrigins": "https://a.example,https://b.example", "logRetentionDays": "400"},
 	}

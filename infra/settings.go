@@ -88,6 +88,7 @@ func settings() []setting {
 		{"jwtScopes", func(c *config, v string) error { jwt(c).Scopes = list(v); return nil }},
 		{"sqsKeys", text(func(c *config) *string { return &c.props.SQSKeys })},
 		{"corsOrigins", func(c *config, v string) error { c.props.CORSOrigins = list(v); return nil }},
+		{"uploadOrigins", func(c *config, v string) error { c.props.UploadOrigins = list(v); return nil }},
 		{"rateLimit", number(func(c *config) *float64 { return &c.props.RateLimit })},
 		{"burstLimit", number(func(c *config) *float64 { return &c.props.BurstLimit })},
 		{"sqsRateLimit", number(func(c *config) *float64 { return &c.props.SQSRateLimit })},

@@ -15,6 +15,9 @@ func unusedRights() map[string]string {
 	} {
 		reasons["Provider "+right] = "the provider runs the API's handlers for any declaration, and this stack declares only triggers and forwards"
 	}
+	for _, action := range []string{"s3:GetBucketCORS", "s3:PutBucketCORS"} {
+		reasons["Provider "+action+" bucket"] = "only uploadOrigins and the corsOrigins of an existing bucket need it"
+	}
 	return reasons
 }
 

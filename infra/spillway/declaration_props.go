@@ -1,6 +1,7 @@
 package spillway
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 	"strconv"
@@ -86,6 +87,17 @@ func (s section) at(path []string) section {
 		s = next
 	}
 	return s
+}
+
+// clone copies the nested sections too.
+func (s section) clone() section {
+	copied := maps.Clone(s)
+	for key, value := range s {
+		if nested, ok := value.(section); ok {
+			copied[key] = nested.clone()
+		}
+	}
+	return copied
 }
 
 func below(path []string, keys ...string) []string { return slices.Concat(path, keys) }

@@ -1,6 +1,7 @@
 package spillway
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -23,14 +24,27 @@ import (
 // When a declaration or the whole resource is removed, its triggers and schedules go, and so do the links and SNS
 // subscriptions that it has created. What can hold messages stays, unless DeclarationsProps.DeleteData is set.
 type Declarations struct {
-	// Resource has the type Custom::SpillwayDeclarations.
+	// Resource has the type Custom::SpillwayDeclarations. If the app defines a function that one of the stack's triggers or SNS
+	// subscriptions invokes, the entries for functions are in a second resource, which follows this one and the functions.
 	Resource awscdk.CfnResource
 
 	deployment *Deployment
+	scope      constructs.Construct
+	props      DeclarationsProps
+	// implicit is set for the declarations of OnMessages and Forward.
+	implicit bool
 	// document has the form of a server's configuration file.
 	document section
 	// functions are the ARNs in the document.
 	functions []string
+	// targetPaths lead to the entries of the document that have a function, and permissions let the deployment use those functions.
+	targetPaths [][]string
+	permissions []constructs.IDependable
+	// topics is the resource that creates the topics and subscriptions. It is final once completed is set.
+	topics    awscdk.CfnResource
+	completed bool
+	// rendered has the text of each resource, by construct path.
+	rendered map[string]string
 }
 
 // DeclarationsProps are the settings of a Declarations.
@@ -48,25 +62,32 @@ func (d *Deployment) Declare(scope constructs.Construct, id string, props *Decla
 	declarations := d.newDeclarations(scope, id, props)
 	stack := d.stateOf(awscdk.Stack_Of(scope))
 	stack.declarations = append(stack.declarations, declarations)
-	if stack.triggers != nil {
-		stack.triggers.Resource.AddResourceDependency(declarations.Resource, nil)
-	}
 	return declarations
 }
 
 func (d *Deployment) newDeclarations(scope constructs.Construct, id string, props *DeclarationsProps) *Declarations {
-	properties := map[string]any{
-		"ServiceToken": d.providerARN, "Declarations": "{}",
-		// If the provider cannot be started, CloudFormation would otherwise wait for an hour.
-		"ServiceTimeout": fmt.Sprint((maxTimeout + time.Minute).Seconds()),
+	declarations := &Declarations{
+		deployment: d, scope: scope, props: *cmp.Or(props, new(DeclarationsProps)), document: section{}, rendered: make(map[string]string),
 	}
-	if props != nil && props.DeleteData {
+	resource := declarations.newResource(scope, id)
+	declarations.Resource, declarations.topics = resource, resource
+	resource.Node().AddValidation(&validation{declarations})
+	// It adds a resource, which the aspects with later priorities must see.
+	awscdk.Aspects_Of(resource).Add(&completion{declarations}, &awscdk.AspectOptions{Priority: awscdk.AspectPriority_MUTATING()})
+	p := prerequisitesOf(scope)
+	p.declarations = append(p.declarations, declarations)
+	return declarations
+}
+
+func (d *Declarations) newResource(scope constructs.Construct, id string) awscdk.CfnResource {
+	properties := map[string]any{"ServiceToken": d.deployment.providerARN, "Declarations": "{}", "ServiceTimeout": providerTimeout()}
+	if d.props.DeleteData {
 		properties["DeleteData"] = true
 	}
-	if props != nil && props.SkipFunctionCheck {
+	if d.props.SkipFunctionCheck {
 		properties["SkipFunctionCheck"] = true
 	}
-	s := d.ownIn(scope)
+	s := d.deployment.ownIn(scope)
 	if s != nil {
 		properties["Revision"] = s.Table.TableName() // another table needs the declarations too
 	}
@@ -74,10 +95,11 @@ func (d *Deployment) newDeclarations(scope constructs.Construct, id string, prop
 	if s != nil {
 		resource.Node().AddDependency(s.Construct.Node().FindChild(jsii.String(Provider.id() + "Dispatch")))
 	}
-	declarations := &Declarations{Resource: resource, deployment: d, document: section{}}
-	resource.Node().AddValidation(&validation{declarations})
-	return declarations
+	return resource
 }
+
+// providerTimeout is the ServiceTimeout of the provider's resources. If it cannot be started, CloudFormation would otherwise wait for an hour.
+func providerTimeout() string { return fmt.Sprint((maxTimeout + time.Minute).Seconds()) }
 
 // Topic declares a topic. props may be nil.
 func (d *Declarations) Topic(name string, props *TopicProps) *Topic {
@@ -167,25 +189,22 @@ func (t *SNSTopic) Subscribe(endpoint string, props *SNSSubscriptionProps) {
 // SubscribeFunction invokes fn with the topic's messages, in the SNS event format, and lets the deployment do so. props may be nil.
 func (t *SNSTopic) SubscribeFunction(fn awslambda.IFunction, props *SNSSubscriptionProps) {
 	t.Subscribe(*fn.FunctionArn(), props)
-	t.in.allow(fn, invokeOnly)
+	t.in.addTarget(below(t.path, "subscriptions", *fn.FunctionArn()), fn, invokeOnly)
 }
 
 // set adds the settings of props to the entry at path, and returns the path.
 func (d *Declarations) set(props any, path ...string) []string {
 	d.document.at(path).add(props)
-	// The property is text, because CloudFormation turns the numbers of a mapping into strings, and resolves no reference in a key.
-	d.Resource.AddPropertyOverride(jsii.String("Declarations"), d.text())
+	d.render(d.Resource, d.document)
 	return path
 }
 
-func (d *Declarations) text() string {
-	return mustEncodeJSON(d.document)
-}
-
-func (d *Declarations) allow(fn awslambda.IFunction, access targetRights) {
+// addTarget notes that the entry at path invokes fn, and lets the deployment do so.
+func (d *Declarations) addTarget(path []string, fn awslambda.IFunction, access targetRights) {
 	d.functions = append(d.functions, *fn.FunctionArn())
+	d.targetPaths = append(d.targetPaths, path)
 	for _, permission := range d.deployment.allowTarget(awscdk.Stack_Of(d.Resource), fn, access) {
-		d.Resource.Node().AddDependency(permission)
+		d.permissions = append(d.permissions, permission)
 	}
 }
 
@@ -194,7 +213,7 @@ type validation struct{ *Declarations }
 
 // Validate applies the declarations to an empty deployment in memory, with the provider's code.
 func (v *validation) Validate() *[]*string {
-	text := v.text()
+	text := mustEncodeJSON(v.document)
 	for i, arn := range v.functions {
 		text = strings.ReplaceAll(text, `"`+arn+`"`, fmt.Sprintf(`"arn:aws:lambda:us-east-1:000000000000:function:f%d"`, i))
 	}

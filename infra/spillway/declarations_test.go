@@ -59,25 +59,33 @@ func TestTypedDeclarations(t *testing.T) {
 
 	tpl := parse(t, app, "B")
 	noCycle(t, tpl)
-	r, bill, permission := tpl.one(t, declarationsType, "Topics"), tpl.one(t, "AWS::Lambda::Function", "Bill").ID, tpl.one(t, "AWS::Lambda::Permission", "")
-	wantDeclared(t, r, strings.ReplaceAll(`{
+	r, targets := tpl.Resources["Topics"], tpl.Resources["TopicsTargets"]
+	bill, permission := tpl.one(t, "AWS::Lambda::Function", "Bill").ID, tpl.one(t, "AWS::Lambda::Permission", "")
+	wantDeclared(t, targets, strings.ReplaceAll(`{
+		"topics": {
+			"orders": {"existing": true, "subscriptions": {"billing": {"trigger": {"function": "BILL", "call-timeout": "30s"}}}},
+			"jobs": {"existing": true, "subscriptions": {"sqs": {"trigger": {"function": "BILL", "call-timeout": "30s"}}}}},
+		"sns-topics": {"news": {"existing": true, "subscriptions": {"BILL": {}}}}}`, "BILL", bill))
+	wantDeclared(t, r, `{
 		"topics": {
 			"failed": {"retention-age": "0", "max-backlog-bytes": 0, "retention-bytes": 5000000000},
 			"orders": {"existing": true, "subscriptions": {"billing": {"max-deliveries": 3, "dead-letter-topic": "failed", "backoff": ["1s", "1h0m0s"],
-				"backoff-jitter": 0.5, "filter": ["kind=new"], "trigger": {"function": "BILL", "call-timeout": "30s"}}}},
+				"backoff-jitter": 0.5, "filter": ["kind=new"]}}},
 			"reports": {"retention-age": "48h0m0s", "attribute": {"team": "<a & b>"},
 				"schedules": {"nightly": {"cron": "0 3 * * *", "body": "{\"a\": \"${b}\"}"}},
 				"subscriptions": {"copy": {"ordering": "key", "trigger": {"forward": "failed"}}}},
-			"jobs": {"subscriptions": {"sqs": {"trigger": {"function": "BILL", "call-timeout": "30s"}}}}},
+			"jobs": {"subscriptions": {"sqs": {}}}},
 		"links": {"current": {"target": "reports"}},
 		"queues": {"dead": {}, "jobs": {"VisibilityTimeout": "120", "RedrivePolicy": {"deadLetterTargetArn": "dead", "maxReceiveCount": 5}}},
 		"sns-topics": {
 			"events": {"DisplayName": "Events", "subscriptions": {"jobs": {"RawMessageDelivery": true, "FilterPolicy": {"size": [100]}}}},
-			"news": {"existing": true, "subscriptions": {"BILL": {}}}}}`, "BILL", bill))
-	want(t, r, map[string]any{"ServiceToken.Fn::ImportValue": "Queue-ProviderArn", "DeleteData": true, "SkipFunctionCheck": nil, "ServiceTimeout": "960"})
+			"news": {"existing": true, "subscriptions": {}}}}`)
+	for _, each := range []*resource{r, targets} {
+		want(t, each, map[string]any{"ServiceToken.Fn::ImportValue": "Queue-ProviderArn", "DeleteData": true, "SkipFunctionCheck": nil, "ServiceTimeout": "960"})
+	}
 	want(t, permission, map[string]any{"Principal.Fn::ImportValue": "Queue-DispatcherRoleArn", "FunctionName.Fn::GetAtt.0": bill})
-	if !slices.Contains(texts(r.DependsOn), permission.ID) {
-		t.Errorf("the declarations follow %v, not the permission", r.DependsOn)
+	if got := texts(targets.DependsOn); !slices.Equal(got, []string{permission.ID, "Topics"}) {
+		t.Errorf("the targets follow %v, not the permission and the topics", got)
 	}
 }
 
@@ -146,9 +154,9 @@ func TestFunctionsOfOtherStacks(t *testing.T) {
 		t.Errorf("Base imports: %s", text)
 	}
 	triggers := billing.one(t, declarationsType, "Triggers")
-	for _, first := range []*resource{billing.one(t, declarationsType, "Topics"), billing.one(t, "AWS::Lambda::Permission", "")} {
-		if !slices.Contains(texts(triggers.DependsOn), first.ID) {
-			t.Errorf("the triggers follow %v, not %s", triggers.DependsOn, first.ID)
+	for _, first := range []string{"Topics", billing.one(t, "AWS::Lambda::Permission", "").ID} {
+		if !dependsOn(billing, triggers.ID, first) {
+			t.Errorf("the triggers follow %v, not %s", triggers.DependsOn, first)
 		}
 	}
 }
@@ -159,7 +167,7 @@ func TestNobodyMayInvokeTheProvider(t *testing.T) {
 	tpl := parse(t, app, "A")
 	provider := function(t, tpl, spillway.Provider).ID
 	for id, r := range tpl.Resources {
-		if r.Type == declarationsType || r.Type == "AWS::Lambda::EventInvokeConfig" {
+		if strings.HasPrefix(r.Type, "Custom::Spillway") || r.Type == "AWS::Lambda::EventInvokeConfig" {
 			continue
 		}
 		if text := jsonText(r.Properties); strings.Contains(text, fmt.Sprintf("%q", provider)) {

@@ -17,8 +17,12 @@ type Deployment struct {
 	providerARN, dispatcherRoleARN *string
 	// own is nil if the deployment is imported.
 	own *Spillway
+	// identity is the same for all references to one deployment: the path of its construct, or the prefix of its exports.
+	identity string
 	// grantees is keyed by the address of the principal's construct.
 	grantees map[string]*grantee
+	// granted is keyed by the path of the function or principal.
+	granted map[string]*granted
 	// readsGrants is set once the functions of own may read the grant records.
 	readsGrants bool
 	// stacks is keyed by the address of the stack, and triggered lists the subscriptions with a trigger as TOPIC/SUBSCRIPTION.
@@ -66,7 +70,10 @@ func (s *Spillway) Export(prefix string) map[string]awscdk.CfnOutput {
 // Everything that the result adds belongs to the importing app, so Spillway's stack is not deployed again. Its grants
 // apply at API Gateway, and not at a function URL.
 func Import(scope constructs.Construct, id, prefix string) *Deployment {
-	d := &Deployment{scope: constructs.NewConstruct(scope, jsii.String(id)), stacks: make(map[string]*stackState)}
+	d := &Deployment{
+		scope: constructs.NewConstruct(scope, jsii.String(id)), identity: prefix,
+		stacks: make(map[string]*stackState), granted: make(map[string]*granted),
+	}
 	for _, e := range d.exports() {
 		*e.value = awscdk.Fn_ImportValue(jsii.String(prefix + "-" + e.name))
 	}

@@ -30,10 +30,14 @@ var descriptions = map[Function]string{
 func (f Function) id() string { return strings.ToUpper(string(f[:1])) + string(f[1:]) }
 
 func (s *Spillway) addFunction(f Function) awslambda.Function {
-	return s.newFunction(f, functionSpec{
+	fn := s.newFunction(f, functionSpec{
 		id: f.id(), name: string(f), description: descriptions[f],
 		settings: s.props.function(f), rights: rightsOf(f), environment: s.environment(f),
 	})
+	if s.props.DestroyData { // the bucket is then emptied after its writers are gone
+		fn.Node().DefaultChild().Node().AddDependency(s.Bucket)
+	}
+	return fn
 }
 
 // functionSpec holds what can differ between functions that run the same code.

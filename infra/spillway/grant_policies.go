@@ -137,6 +137,22 @@ func (d *Deployment) updatePolicies(g *grantee) {
 	}
 }
 
+// nameImportedPolicy makes the inline policy of an imported principal unique to the stack. The CDK names it after construct paths, so the
+// stacks of one app would overwrite and delete each other's. A name that the app has chosen with DefaultPolicyName stays.
+func (g *grantee) nameImportedPolicy() {
+	if g.scope == nil || *awscdk.Resource_IsOwnedResource(g.scope) {
+		return
+	}
+	for _, child := range *g.scope.Node().Children() {
+		policy, ok := child.Node().DefaultChild().(awsiam.CfnPolicy)
+		if ok && strings.HasPrefix(strings.TrimPrefix(*child.Node().Id(), "Default"), "Policy") {
+			// The stack's name could be too long, so this is the last part of its ID.
+			stackID := awscdk.Fn_Select(jsii.Number(2), awscdk.Fn_Split(jsii.String("/"), awscdk.Aws_STACK_ID(), nil))
+			policy.SetPolicyName(jsii.Sprintf("Policy%s-%s", (*child.Node().Addr())[:18], *stackID))
+		}
+	}
+}
+
 func resources(patterns []string, arn func(string) string) []*string {
 	arns := make([]*string, len(patterns))
 	for i, pattern := range patterns {

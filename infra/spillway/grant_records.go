@@ -18,7 +18,8 @@ func (d *Deployment) updateRecords(g *grantee) {
 		}
 		id := jsii.Sprintf("SpillwayGrants%s%s%d", d.shortAddress(), (*g.scope.Node().Addr())[:18], i)
 		g.parameters = append(g.parameters, awsssm.NewCfnParameter(awscdk.Stack_Of(g.scope), id, &awsssm.CfnParameterProps{
-			Name: jsii.String(d.api().RecordsPath() + "/" + *id), Type: jsii.String("String"), Value: value,
+			// The ID comes from construct paths, which are the same in each stack to which one app is deployed.
+			Name: jsii.String(d.api().RecordsPath() + "/" + *awscdk.Aws_STACK_NAME() + "-" + *id), Type: jsii.String("String"), Value: value,
 			Description: jsii.String("Routes of Spillway that a role or user was granted"),
 		}))
 		if i > 0 { // an inserted grant pushes patterns to the next record

@@ -41,7 +41,7 @@ func (d *Deployment) Grant(grantee awsiam.IGrantable, right httpapi.Right, names
 		d.grantError("Grant: " + err.Error())
 		return
 	}
-	d.allow(grantee, func(p *grant.Plan) { p.Add(g, names...) })
+	d.allow(grantee, names, func(p *grant.Plan) { p.Add(g, names...) })
 }
 
 // GrantProduce lets grantee send messages to these topics, also by reference or with a delay. Replacing, editing and
@@ -117,7 +117,7 @@ func (d *Deployment) GrantRoutes(grantee awsiam.IGrantable, routes ...string) {
 			return
 		}
 	}
-	d.allow(grantee, func(p *grant.Plan) { p.AddWide(routes...) })
+	d.allow(grantee, namesInRoutes(routes), func(p *grant.Plan) { p.AddWide(routes...) })
 }
 
 func (d *Deployment) grant(grantee awsiam.IGrantable, g grant.Grant, names []string) {
@@ -126,11 +126,11 @@ func (d *Deployment) grant(grantee awsiam.IGrantable, g grant.Grant, names []str
 			"a grant's wildcards also allow the routes below what they name, because the grantee is not a role or user "+
 				"of a stack in this region. Grant to the role or user itself"), nil)
 	}
-	d.allow(grantee, func(p *grant.Plan) { p.Add(g, names...) })
+	d.allow(grantee, names, func(p *grant.Plan) { p.Add(g, names...) })
 }
 
-// allow extends the plan of a grantee, and updates its policies and records.
-func (d *Deployment) allow(grantable awsiam.IGrantable, extend func(*grant.Plan)) {
+// allow extends the plan of a grantee, and updates its policies and records. names are those that the grant is about.
+func (d *Deployment) allow(grantable awsiam.IGrantable, names []string, extend func(*grant.Plan)) {
 	tokens, functionURLs := d.own != nil && d.own.props.JWT != nil, d.own != nil && *d.own.props.FunctionURLs
 	if tokens && !functionURLs {
 		d.grantError("no rights can be granted in IAM: callers are authorized by tokens (Props.JWT)")
@@ -145,6 +145,8 @@ func (d *Deployment) allow(grantable awsiam.IGrantable, extend func(*grant.Plan)
 	if !tokens {
 		d.updatePolicies(g)
 	}
+	g.nameImportedPolicy()
+	d.awaitPrerequisites(grantable, g, names)
 }
 
 func (d *Deployment) grantError(message string) { awscdk.Annotations_Of(d.scope).AddError(&message) }

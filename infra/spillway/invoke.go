@@ -58,6 +58,9 @@ func (p *targetPolicy) add(arn *string, rights targetRights) {
 // the dispatcher's role. Any other stack extends the function's policy instead, which changes nothing of Spillway's.
 func (d *Deployment) allowTarget(stack awscdk.Stack, fn awslambda.IFunction, rights targetRights) []constructs.IConstruct {
 	permissions, arn := d.stateOf(stack).permissions, fn.FunctionArn()
+	if _, defined := definitionOf(fn); defined {
+		d.stateOf(stack).definesTargets = true
+	}
 	if s := d.ownIn(stack); s != nil {
 		key := targetAccess{*arn, rights}
 		if permissions[key] == nil {

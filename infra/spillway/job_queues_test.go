@@ -23,9 +23,11 @@ func TestJobQueues(t *testing.T) {
 
 	tpl := parse(t, app, "B")
 	noCycle(t, tpl)
-	wantDeclared(t, tpl.one(t, declarationsType, "Queues"), strings.ReplaceAll(`{"job-queues": {
-		"videos": {"max-in-flight-per-key": 2, "fair": false, "dedup-window": "0", "schedules": {"nightly": {"cron": "0 3 * * *"}},
-			"trigger": {"function": "ENCODE", "call-timeout": "30s"}},
+	wantDeclared(t, tpl.Resources["Queues"], `{"job-queues": {
+		"videos": {"max-in-flight-per-key": 2, "fair": false, "dedup-window": "0", "schedules": {"nightly": {"cron": "0 3 * * *"}}},
+		"audio": {"existing": true}}}`)
+	wantDeclared(t, tpl.Resources["QueuesTargets"], strings.ReplaceAll(`{"job-queues": {
+		"videos": {"existing": true, "trigger": {"function": "ENCODE", "call-timeout": "30s"}},
 		"audio": {"existing": true, "trigger": {"function": "ENCODE", "mode": "async", "job-timeout": "1h0m0s"}}}}`,
 		"ENCODE", tpl.one(t, "AWS::Lambda::Function", "Encode").ID))
 

@@ -65,7 +65,7 @@ type Props struct {
 	Preset Preset
 
 	// Existing, if set, names the bucket and table of an earlier deployment to use instead of
-	// new ones. They are not modified, so the settings of bucket and table below have no effect.
+	// new ones. They are not modified, except for the bucket's CORS rules, so the other settings of bucket and table have no effect.
 	Existing *Existing
 	// DestroyData deletes bucket, table and log groups with the stack. By default they are retained.
 	DestroyData bool
@@ -100,6 +100,9 @@ type Props struct {
 	SQSKeys string
 	// CORSOrigins lists the origins that may call the API and use presigned URLs from a browser.
 	CORSOrigins []string
+	// UploadOrigins lists further origins that may use presigned URLs, but not the API. Their rule is added last, so unlike
+	// CORSOrigins they may depend on a function that has a grant, as the domain of a CloudFront distribution in front of it does.
+	UploadOrigins []string
 	// RateLimit (requests a second, steady) and BurstLimit bound each route of the native API separately; 2000 and 1250 if 0.
 	RateLimit, BurstLimit float64
 	// SQSRateLimit and SQSBurstLimit bound each route of the SQS API. All actions share one route, and not all clients retry API

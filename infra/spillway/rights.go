@@ -71,7 +71,8 @@ func rightsOf(f Function) []resourceRights {
 	case Leader:
 		return []resourceRights{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, dispatch}
 	case Provider:
-		return []resourceRights{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
+		bucket := resourceRights{"bucket", append(list.Actions, "s3:GetBucketCORS", "s3:PutBucketCORS")}
+		return []resourceRights{{"table", append(all, check, batchGet)}, bucket, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
 	case Compactor:
 		collect := []string{"s3:GetObject", "s3:DeleteObject"}
 		write := slices.Concat(collect, []string{"s3:PutObject", "s3:AbortMultipartUpload"})

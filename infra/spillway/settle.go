@@ -25,6 +25,7 @@ func (d *Deployment) GrantSettle(grantee awsiam.IGrantable, topic, subscription 
 		return
 	}
 	d.grant(grantee, grant.Settle(subscription), []string{topic})
+	d.awaitPrerequisites(grantee, d.granteeOf(grantee), []string{topic + "/" + subscription})
 }
 
 func validateNames(topic, subscription string) error {

@@ -159,7 +159,7 @@ func TestTriggersOfAnImportedDeployment(t *testing.T) {
 	if !strings.Contains(jsonText(read.at("FunctionName")), ":function:audit") || read.at("Action") != "lambda:GetFunctionConfiguration" {
 		t.Errorf("the permission is %v", read.Properties)
 	}
-	if dependencies := texts(tpl.one(t, declarationsType, "Topics").DependsOn); !slices.Contains(dependencies, read.ID) {
+	if dependencies := texts(tpl.one(t, declarationsType, "TopicsTargets").DependsOn); !slices.Contains(dependencies, read.ID) {
 		t.Errorf("the declarations follow %v, not %s", dependencies, read.ID)
 	}
 }

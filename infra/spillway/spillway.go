@@ -88,9 +88,11 @@ func New(scope constructs.Construct, id string, props *Props) (*Spillway, error)
 	}
 	s.addFanOut()
 	s.allowDispatch()
+	s.addBucketCORS()
 	s.addAPI()
 	s.Deployment = Deployment{
-		scope: s.Construct, url: s.Stage.Url(), apiID: s.API.ApiId(), own: s, stacks: make(map[string]*stackState),
+		scope: s.Construct, url: s.Stage.Url(), apiID: s.API.ApiId(), own: s, identity: pathOf(s.Construct),
+		stacks: make(map[string]*stackState), granted: make(map[string]*granted),
 		providerARN: s.Functions[Provider].FunctionArn(), dispatcherRoleARN: s.Functions[Consume].Role().RoleArn(),
 	}
 	if *p.FunctionURLs {

@@ -128,17 +128,3 @@ func (s *Spillway) addBucket(removal awscdk.RemovalPolicy) {
 		why:  "Server access logs would be a second bucket that grows with the traffic. CloudTrail data events can be enabled for object access.",
 	})
 }
-
-// bucketCORS allows browsers to use presigned URLs.
-func (s *Spillway) bucketCORS() *[]*awss3.CorsRule {
-	if len(s.props.CORSOrigins) == 0 {
-		return nil
-	}
-	return &[]*awss3.CorsRule{{
-		AllowedMethods: &[]awss3.HttpMethods{awss3.HttpMethods_GET, awss3.HttpMethods_HEAD, awss3.HttpMethods_PUT},
-		AllowedOrigins: jsii.Strings(s.props.CORSOrigins...),
-		AllowedHeaders: jsii.Strings("*"),
-		ExposedHeaders: jsii.Strings("ETag", "x-amz-checksum-crc32c"),
-		MaxAge:         jsii.Number(3600),
-	}}
-}

@@ -81,6 +81,8 @@ type stackState struct {
 	declarations []*Declarations
 	// triggers holds those of OnMessages and Forward.
 	triggers *Declarations
+	// definesTargets is set if the app defines a function that the stack lets the deployment invoke.
+	definesTargets bool
 	// permissions has the resources that let the deployment use functions.
 	permissions map[targetAccess]constructs.IConstruct
 }
@@ -93,17 +95,14 @@ func (d *Deployment) stateOf(stack awscdk.Stack) *stackState {
 	return d.stacks[addr]
 }
 
-// triggersOf returns a stack's resource for OnMessages and Forward. It follows the stack's other declarations, so that it
-// does not create their topics with default settings.
+// triggersOf returns a stack's resource for OnMessages and Forward.
 func (d *Deployment) triggersOf(stack awscdk.Stack) *Declarations {
 	state := d.stateOf(stack)
 	if state.triggers != nil {
 		return state.triggers
 	}
 	state.triggers = d.newDeclarations(stack, d.uniqueID("Triggers"), &DeclarationsProps{SkipFunctionCheck: true})
-	for _, other := range state.declarations {
-		state.triggers.Resource.AddResourceDependency(other.Resource, nil)
-	}
+	state.triggers.implicit = true
 	if s := d.ownIn(stack); s != nil {
 		// In an upgrade, the provider must take the triggers over before the leader's new event lets it delete the rest.
 		s.tick.AddResourceDependency(state.triggers.Resource, nil)
@@ -179,7 +178,7 @@ func (s *Subscription) setFunctionTrigger(fn awslambda.IFunction, props *Trigger
 	if !s.setTrigger(t) {
 		return
 	}
-	s.in.allow(fn, access)
+	s.in.addTarget(below(s.path, "trigger"), fn, access)
 	config, _ := t.normalize() // setTrigger has validated it
 	if warning := trigger.TimeoutWarning(config, timeout, longest); warning != "" {
 		s.warn("functionTimeout", warning)

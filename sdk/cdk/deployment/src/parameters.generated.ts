@@ -26,6 +26,7 @@ export function toParameters(settings: SpillwaySettings): Record<string, string 
     jwtIssuer: format.optional(format.text, 'jwtIssuer', settings.jwtIssuer),
     jwtAudience: format.optional(format.list, 'jwtAudience', settings.jwtAudience),
     corsOrigins: format.optional(format.list, 'corsOrigins', settings.corsOrigins),
+    uploadOrigins: format.optional(format.list, 'uploadOrigins', settings.uploadOrigins),
     sqsKeys: format.optional(format.secret, 'sqsKeys', settings.sqsKeys),
     forwardAdmins: format.optional(format.list, 'forwardAdmins', settings.forwardAdmins),
     permissionsBoundary: format.optional(format.policy, 'permissionsBoundary', settings.permissionsBoundary),

@@ -139,6 +139,12 @@ export interface SpillwaySettings {
    */
   readonly corsOrigins?: string[];
   /**
+   * Further origins that may use presigned URLs but not the API. Unlike corsOrigins, they may depend on a function that has a grant.
+   *
+   * @default - none
+   */
+  readonly uploadOrigins?: string[];
+  /**
    * A secret with the keys that may call the SQS and SNS APIs.
    *
    * @default - none

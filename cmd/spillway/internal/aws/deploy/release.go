@@ -117,7 +117,7 @@ func (r *Release) parameterValues(settings map[string]string) (list []types.Para
 				value = strconv.FormatFloat(d.Seconds(), 'f', -1, 64)
 			}
 		}
-		if name == "corsOrigins" {
+		if name == "corsOrigins" || name == "uploadOrigins" {
 			value = strings.ReplaceAll(value, " ", "") // `make deploy` accepts spaces around the commas
 		}
 		if name == archSetting {

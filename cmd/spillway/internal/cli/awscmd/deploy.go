@@ -66,7 +66,7 @@ arch, logLevel, defaultRetention, rateLimit, burstLimit, sqsRateLimit, sqsBurstL
 auth, jwtIssuer, jwtAudience, sqsKeys, forwardAdmins, producerLinger, bucket, table, preset, recoveryDays,
 dashboard, accessLog, alarms, metrics, functionUrls, functionMemory, pollPause, pollPauseAfter, apiConcurrency,
 tableCapacity, warmWriteUnits, defaultMaxBacklogBytes, fanOutMemory, maxMemory, permissionsBoundary,
-logRetentionDays, corsOrigins, kmsKey, previousKmsKeys.
+logRetentionDays, corsOrigins, uploadOrigins, kmsKey, previousKmsKeys.
 
 --tag tags the stack and its resources, and the bucket for releases if that is created. Omitted tags are kept, and
 an empty value removes one. With --role-arn, CloudFormation assumes a service role, which the stack then keeps.
