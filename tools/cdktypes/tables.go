@@ -57,6 +57,7 @@ func tablesSource(groups []group) (string, error) {
 		{"Working on a job queue.", "WORK_ROUTES", patterns(grant.Work(), "{name}")},
 		{"The parts of a job queue.", "JOB_QUEUE_NAMES", map[string]string{
 			"subscription": wire.JobQueueSubscription, "resultsSuffix": wire.ResultsSuffix, "deadLettersSuffix": wire.DeadLettersSuffix,
+			"completionSuffix": wire.CompletionSuffix,
 		}},
 		{"The rights that can be granted in IAM.", "RIGHTS: Record<Right, RightRoutes>", rights},
 	} {

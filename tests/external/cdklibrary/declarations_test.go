@@ -12,14 +12,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// apply applies declarations to an empty deployment in memory, as the provider does first.
-func apply(t *testing.T, text string) (*client.Client, error) {
+// apply applies the declarations of resources, in order, to an empty deployment in memory, as the provider does first.
+func apply(t *testing.T, texts ...string) (*client.Client, error) {
 	t.Helper()
-	declared, err := reconcile.ReadInline("Declarations", text, reconcile.Account{NoGuards: true}, nil)
-	if err != nil {
-		return nil, err
+	var all reconcile.Declarations
+	for _, text := range texts {
+		declared, err := reconcile.ReadInline("Declarations", text, reconcile.Account{NoGuards: true}, nil)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, declared...)
 	}
-	return declared.Preview(t.Context(), dryrun.NoRecords(), reconcile.Options{})
+	return all.Preview(t.Context(), dryrun.NoRecords(), reconcile.Options{})
 }
 
 // TestEverySettingTakesEffect compares the library's declarations with the same in the notation of the manual.
@@ -77,14 +81,14 @@ topics:
 job-queues:
   videos: {max-in-flight-per-key: 2, fair: false, result-lookup: 1d, dedup-window: 1h, backoff: "", trigger: {function: *function}}
 `
-	var library string
+	var library []string
 	runScript(t, "print-every-setting.js", nil, &library)
-	if got, want := configsAfter(t, library), configsAfter(t, manual); got != want {
+	if got, want := configsAfter(t, library...), configsAfter(t, manual); got != want {
 		t.Errorf("the library's declarations result in\n%s\nwant\n%s", got, want)
 	}
 }
 
-func configsAfter(t *testing.T, declarations string) string {
+func configsAfter(t *testing.T, declarations ...string) string {
 	t.Helper()
 	check := func(err error) {
 		t.Helper()
@@ -92,7 +96,7 @@ func configsAfter(t *testing.T, declarations string) string {
 			t.Fatalf("%v\n%s", err, declarations)
 		}
 	}
-	c, err := apply(t, declarations)
+	c, err := apply(t, declarations...)
 	check(err)
 	configs := map[string]any{}
 	for _, name := range []string{"unlimited", "latest", "orders"} {

@@ -1,4 +1,4 @@
-import { Aws, Stack, Token } from 'aws-cdk-lib';
+import { Aws, CfnResource, Stack, Token } from 'aws-cdk-lib';
 import * as dynamodb from 'aws-cdk-lib/aws-dynamodb';
 import * as s3 from 'aws-cdk-lib/aws-s3';
 import { CfnInclude } from 'aws-cdk-lib/cloudformation-include';
@@ -8,6 +8,7 @@ import { allowLogsToUseKey, checkKey } from './encryption';
 import { acknowledgeSuppressions, removeConditionSuppressions } from './nag';
 import { checkFunctionUrlRegion, parameterValues } from './parameters';
 import { addArchives, include, readTemplate } from './release';
+import { destroyWithStack, warnOfPartialRemoval } from './removal';
 import { Auth, SpillwaySettings } from './settings.generated';
 import { Evaluator, JsonObject } from './template';
 
@@ -21,12 +22,20 @@ export interface SpillwayProps extends SpillwaySettings {
    * @default - the name of the stack
    */
   readonly exportPrefix?: string;
+  /**
+   * Deletes the table, the bucket with all messages, and the logs when the construct or its stack is deleted. Use it for trials.
+   *
+   * It must have been deployed before `cdk destroy`. Renaming or moving the construct then deletes the data too.
+   *
+   * @default false
+   */
+  readonly destroyData?: boolean;
 }
 
 /**
  * Deploys Spillway: its API, functions, table, bucket and alarms.
  *
- * The table, the bucket and the logs are retained when the construct or its stack is deleted.
+ * The table, the bucket and the logs are retained when the construct or its stack is deleted, unless `destroyData` is set.
  */
 export class Spillway extends Deployment {
   public readonly url: string;
@@ -52,8 +61,12 @@ export class Spillway extends Deployment {
     Object.values(resources).forEach(removeConditionSuppressions);
     const included = include(this, 'Default', { Resources: resources, Outputs: outputs });
     this.keepLogicalIds(included, Object.keys(resources));
-    for (const name of Object.keys(resources)) {
-      acknowledgeSuppressions(included.getResource(name));
+    const all = Object.keys(resources).map((name) => included.getResource(name));
+    all.forEach(acknowledgeSuppressions);
+    if (props.destroyData) {
+      destroyWithStack(all, props.permissionsBoundary);
+    } else {
+      warnOfPartialRemoval(all);
     }
     for (const key of new Set([props.encryptionKey ?? [], props.previousEncryptionKeys ?? []].flat())) {
       checkKey(Stack.of(this), key);
@@ -71,10 +84,9 @@ export class Spillway extends Deployment {
     this.table = props.table ?? dynamodb.Table.fromTableAttributes(this, 'Table', { tableName: output('TableName') });
     this.resources = {
       tableName: this.table.tableName,
-      // The provider calls no route, and needs no alarm.
-      ready: Object.keys(resources)
-        .filter((name) => !/^AWS::(ApiGatewayV2|CloudWatch)::/.test(resources[name].Type as string))
-        .map((name) => included.getResource(name)),
+      // The provider calls no route, and needs no alarm. The CORS rules may have to wait for the functions of the app.
+      ready: all.filter(({ cfnResourceType: type }) => !/^(AWS::ApiGatewayV2::|AWS::CloudWatch::|Custom::SpillwayBucketCors$)/.test(type)),
+      api: lastOfChains(all.filter(({ cfnResourceType: type }) => /^AWS::ApiGatewayV2::(Route|Stage)$/.test(type))),
       usesTokens: props.auth === Auth.JWT,
     };
   }
@@ -84,6 +96,12 @@ export class Spillway extends Deployment {
     const template = readTemplate();
     try {
       this.checkExportPrefix();
+      if (props.destroyData && (props.bucket || props.table)) {
+        throw new Error(
+          'destroyData cannot be combined with an existing bucket and table. To switch a deployed stack to them, ' +
+            'first deploy without destroyData and without them: a single deployment would delete its data',
+        );
+      }
       const values = parameterValues(template, props);
       const codeBucket = addArchives(new Construct(this, 'Code'), template, values.arch);
       const evaluator = new Evaluator(template, { ...values, codeBucket });
@@ -124,4 +142,10 @@ export class Spillway extends Deployment {
       }
     }
   }
+}
+
+/** Leaves out the resources for which others of the list wait. The routes are created in a few long chains. */
+function lastOfChains(resources: CfnResource[]): CfnResource[] {
+  const awaited = new Set(resources.flatMap((resource) => [...resource.obtainDependencies(), ...resource.node.dependencies]));
+  return resources.filter((resource) => !awaited.has(resource));
 }

@@ -53,6 +53,7 @@ const newKey = (stack, id) => new cdk.aws_kms.Key(stack, id, { enableKeyRotation
 const settings = {
   default: () => ({}),
   lean: () => ({ preset: 'lean' }),
+  'for a trial': () => ({ destroyData: true, uploadOrigins: ['https://shop.example'] }),
   'with SQS keys': (stack) => ({ sqsKeys: secret(stack), functionUrls: true, corsOrigins: ['https://shop.example'] }),
   'with KMS keys': (stack) => ({ encryptionKey: newKey(stack, 'Key'), previousEncryptionKeys: [newKey(stack, 'Old')] }),
 };

@@ -25,6 +25,19 @@ function find(template, type, text = '') {
     .map(([, resource]) => resource.Properties);
 }
 
+function idsOf(template, type) {
+  return Object.keys(template.Resources).filter((id) => template.Resources[id].Type === type);
+}
+
+/** Returns the logical IDs that CloudFormation finishes before it starts on a resource. */
+function earlierThan(template, id) {
+  const found = new Set([id]);
+  for (const each of found) {
+    JSON.stringify(template.Resources[each]).split('"').filter((word) => Object.hasOwn(template.Resources, word)).forEach((word) => found.add(word));
+  }
+  return [...found].slice(1);
+}
+
 function newFunction(scope, id) {
   const { Function, Runtime, Code } = cdk.aws_lambda;
   const role = new cdk.aws_iam.Role(scope, `${id}Role`, { assumedBy: new cdk.aws_iam.ServicePrincipal('lambda.amazonaws.com') });
@@ -32,4 +45,4 @@ function newFunction(scope, id) {
   return new Function(scope, id, { role, runtime: Runtime.PROVIDED_AL2023, handler: 'bootstrap', code: Code.fromAsset(__dirname) });
 }
 
-module.exports = { find, newFunction, newStack, synthesize };
+module.exports = { earlierThan, find, idsOf, newFunction, newStack, synthesize };

@@ -47,6 +47,12 @@ export interface DeploymentResources {
   /** What must exist before the provider can apply declarations. None of it may be conditional. */
   readonly ready: IDependable[];
   /**
+   * What must exist besides `ready` before the API answers. Functions with grants wait for both.
+   *
+   * @default - nothing
+   */
+  readonly api?: IDependable[];
+  /**
    * Whether callers are authorized by tokens, so that IAM grants have no effect.
    *
    * @default false

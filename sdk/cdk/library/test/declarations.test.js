@@ -2,7 +2,7 @@ const assert = require('node:assert/strict');
 const { test } = require('node:test');
 const { CfnParameter, Duration, NestedStack, Stack } = require('aws-cdk-lib');
 const { Deployment, SpillwayEventSource, Subscription, Topic } = require('..');
-const { OwnDeployment, declarationsOf, newApp, newFunction, newRole, newService, resourcesOf } = require('./support');
+const { OwnDeployment, declarationsOf, newApp, newFunction, newRole, newService, resourcesOf, triggersOf } = require('./support');
 
 const dependenciesOf = (stack) => stack.dependencies.map((other) => other.node.id);
 
@@ -30,6 +30,16 @@ test('each deployment has its own resource', () => {
   const found = resourcesOf(stack, 'Custom::SpillwayDeclarations').map(({ Properties: p }) => [p.ServiceToken, p.DeleteData]);
   assert.deepEqual(found, [['<Queue-ProviderArn>', undefined], ['<Other-ProviderArn>', true]]);
 });
+
+for (const when of ['before', 'after']) {
+  test(`the triggers may delete data too, if that is asked for ${when} they are added`, () => {
+    const { stack, deployment } = newService();
+    const orders = new Topic(stack, 'Orders', { deployment, name: 'orders' });
+    const steps = [() => deployment.deleteDataOnRemoval(stack), () => newFunction(stack, 'Bill').addEventSource(new SpillwayEventSource(orders, 'billing'))];
+    (when === 'before' ? steps : steps.toReversed()).forEach((step) => step());
+    assert.deepEqual([declarationsOf(stack).Properties.DeleteData, triggersOf(stack).Properties.DeleteData], [true, true]);
+  });
+}
 
 test('a topic is not existing if its stack declares it later', () => {
   const { stack, deployment } = newService();
@@ -71,7 +81,7 @@ test('a stack follows those that declare what it names, and adds nothing to them
   assert.deepEqual(declarationsOf(topics).topics, { orders: {} });
   assert.equal(declarationsOf(topics).Properties.Revision, undefined);
   assert.deepEqual(declarationsOf(subscriber).topics, { orders: { existing: true, subscriptions: { billing: { 'result-topic': 'done' } } } });
-  assert.deepEqual(declarationsOf(trigger).topics, {
+  assert.deepEqual(triggersOf(trigger).topics, {
     orders: { existing: true, subscriptions: { billing: { trigger: { function: '<Bill.Arn>', 'call-timeout': '30s' } } } },
   });
   assert.deepEqual(dependenciesOf(queue), []);

@@ -2,6 +2,7 @@
 const assert = require('node:assert/strict');
 const { test } = require('node:test');
 const { Aspects, CfnParameter, Duration, Stack, Validations } = require('aws-cdk-lib');
+const { Template } = require('aws-cdk-lib/assertions');
 const iam = require('aws-cdk-lib/aws-iam');
 const { Deployment, Right, Topic } = require('..');
 const { OwnDeployment, endpointOf, newApp, newFunction, newRole, newService, resourcesOf, routesOf, warningsOf } = require('./support');
@@ -41,6 +42,21 @@ test('a repeated grant can still be waited for', () => {
   orders.grantSend(role);
   orders.grantSend(role).applyBefore(newFunction(stack, 'Later'));
   assert.ok(resourcesOf(stack, 'AWS::Lambda::Function')[0].DependsOn.includes(resourcesOf(stack, 'AWS::IAM::Policy')[0].id));
+});
+
+test('each stack to which an app is deployed has its own records, and its own policy on an imported role', () => {
+  const { stack, orders } = newOrders();
+  orders.grantSend(newRole(stack, 'Own'));
+  orders.grantSend(iam.Role.fromRoleName(stack, 'Shared', 'shared'));
+  orders.grantSend(iam.Role.fromRoleName(stack, 'Named', 'named', { defaultPolicyName: 'Chosen' }));
+
+  const records = resourcesOf(stack, 'AWS::SSM::Parameter');
+  assert.equal(records.length, 3);
+  for (const { id, Properties } of records) {
+    assert.equal(Properties.Name, `/spillway/<Queue-ApiId>/grants/<AWS::StackName>-${id}`);
+  }
+  const names = Object.values(Template.fromStack(stack).findResources('AWS::IAM::Policy')).map(({ Properties }) => JSON.stringify(Properties.PolicyName));
+  assert.deepEqual(names.map((name) => name.includes('AWS::StackId')), [false, true, false]);
 });
 
 test('a function gets the endpoint, unless it has one or uses several deployments', () => {

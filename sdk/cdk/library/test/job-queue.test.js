@@ -3,11 +3,9 @@ const assert = require('node:assert/strict');
 const { test } = require('node:test');
 const { Duration } = require('aws-cdk-lib');
 const { JobQueue, SpillwayEventSource, Topic, TriggerMode } = require('..');
-const { declarationsOf, endpointOf, newFunction, newRole, newService, resourcesOf, routesOf } = require('./support');
+const { declarationsOf, endpointOf, newFunction, newRole, newService, resourcesOf, routesOf, triggersOf } = require('./support');
 
 const SETTLE = ['ack', 'release', 'extend'].map((action) => `POST/v1/topics/videos/subscriptions/workers/${action}`);
-
-const documentOf = (stack) => JSON.parse(declarationsOf(stack).Properties.Declarations);
 
 test('a synchronous trigger may report progress, and other topics can be subscribed to', () => {
   const { stack, deployment } = newService();
@@ -16,10 +14,11 @@ test('a synchronous trigger may report progress, and other topics can be subscri
   fn.addEventSource(SpillwayEventSource.fromJobQueue(videos));
   videos.resultTopic.addSubscription('mail');
 
-  assert.deepEqual(documentOf(stack), {
+  assert.deepEqual(declarationsOf(stack).document, {
     topics: { 'videos.results': { existing: true, subscriptions: { mail: {} } } },
-    'job-queues': { videos: { fair: false, 'dedup-window': '3600s', trigger: { function: '<Encode.Arn>', 'call-timeout': '30s' } } },
+    'job-queues': { videos: { fair: false, 'dedup-window': '3600s' } },
   });
+  assert.deepEqual(triggersOf(stack).document['job-queues'], { videos: { existing: true, trigger: { function: '<Encode.Arn>', 'call-timeout': '30s' } } });
   assert.deepEqual([routesOf(stack), endpointOf(fn)], [SETTLE, '<Queue-ApiUrl>']);
 });
 
@@ -31,14 +30,14 @@ test('a trigger in another stack refers to the job queue, and follows its stack'
   newFunction(stack, 'Encode').addEventSource(SpillwayEventSource.fromJobQueue(videos, options));
 
   const trigger = { function: '<Encode.Arn>', mode: 'async', 'job-timeout': '3600s' };
-  assert.deepEqual(documentOf(stack)['job-queues'], { videos: { existing: true, trigger } });
+  assert.deepEqual(triggersOf(stack).document['job-queues'], { videos: { existing: true, trigger } });
   assert.deepEqual([stack.dependencies, routesOf(stack)], [[media.stack], SETTLE]);
 });
 
 test('a stack without a job queue has no section for them, which an older deployment would refuse', () => {
   const { stack, deployment } = newService();
   new Topic(stack, 'Orders', { deployment, name: 'orders' }).grantSend(newRole(stack, 'Role'));
-  assert.deepEqual(documentOf(stack), { topics: { orders: {} } });
+  assert.deepEqual(declarationsOf(stack).document, { topics: { orders: {} } });
 });
 
 test('one role can submit to and work on three job queues', () => {

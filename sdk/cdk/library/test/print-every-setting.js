@@ -4,7 +4,7 @@ const { Duration, Size } = require('aws-cdk-lib');
 const lambda = require('aws-cdk-lib/aws-lambda');
 const { Compaction, Delays, FileFormat, JobQueue, Ordering, SpillwayEventSource, Topic, TriggerMode } = require('..');
 const { SUBSCRIPTION_SETTINGS, TOPIC_SETTINGS, TRIGGER_SETTINGS } = require('../lib/private/tables.generated');
-const { declarationsOf, newService } = require('./support');
+const { declarationsOf, newService, triggersOf } = require('./support');
 
 const { stack, deployment } = newService();
 const unused = new Set(Object.keys({ ...TOPIC_SETTINGS, ...SUBSCRIPTION_SETTINGS, ...TRIGGER_SETTINGS }));
@@ -69,4 +69,4 @@ const videos = { maxInFlightPerKey: 2, fair: false, resultLookup: Duration.days(
 fn.addEventSource(SpillwayEventSource.fromJobQueue(new JobQueue(stack, 'Videos', { deployment, name: 'videos', ...videos })));
 
 assert.deepEqual([...unused], [], 'add these settings here and to TestEverySettingTakesEffect');
-console.log(JSON.stringify(declarationsOf(stack).Properties.Declarations));
+console.log(JSON.stringify([declarationsOf(stack), triggersOf(stack)].map(({ Properties }) => Properties.Declarations)));

@@ -50,6 +50,8 @@ const assembly = app.synth();
 const outcomes = errors.map((error, i) => {
   const resources = Object.entries(assembly.getStackByName(`Case${i}`).template.Resources ?? {});
   const ofGrants = resources.filter(([, resource]) => resource.Type !== 'Custom::SpillwayDeclarations');
+  // A subscription is declared here only to get its grant.
+  ofGrants.forEach(([, resource]) => resource.DependsOn?.every((id) => id.startsWith('SpillwayDeclarations')) && delete resource.DependsOn);
   return error ? { Error: error } : { Resources: ofGrants.length > 0 ? Object.fromEntries(ofGrants) : undefined };
 });
 console.log(JSON.stringify(outcomes));

@@ -33,7 +33,7 @@ class OwnDeployment extends Deployment {
     this.url = `https://${this.apiId}.example.com/`;
     this.providerArn = add('Provider').ref;
     this.dispatcherRoleArn = add('Dispatcher').ref;
-    this.resources = { tableName: add('Table').ref, ready: [add('Ready')], usesTokens };
+    this.resources = { tableName: add('Table').ref, ready: [add('Ready')], api: [add('Route')], usesTokens };
   }
 }
 
@@ -63,12 +63,16 @@ function resourcesOf(stack, type) {
   return Object.entries(Template.fromStack(stack).findResources(type)).map(([id, resource]) => ({ id, ...plain(resource) }));
 }
 
-/** Returns the stack's only Custom::SpillwayDeclarations, with its parsed topics. */
-function declarationsOf(stack) {
-  const found = resourcesOf(stack, 'Custom::SpillwayDeclarations');
-  if (found.length !== 1) throw new Error(`${stack.node.path} has ${found.length} resources for declarations`);
-  return { ...found[0], topics: JSON.parse(found[0].Properties.Declarations).topics };
+/** Returns the stack's only Custom::SpillwayDeclarations of a kind, with its parsed document and topics. */
+function documentOf(stack, kind) {
+  const found = resourcesOf(stack, 'Custom::SpillwayDeclarations').filter(({ id }) => id.startsWith(`Spillway${kind}`));
+  if (found.length !== 1) throw new Error(`${stack.node.path} has ${found.length} resources for ${kind}`);
+  const document = JSON.parse(found[0].Properties.Declarations);
+  return { ...found[0], document, topics: document.topics };
 }
+
+const declarationsOf = (stack) => documentOf(stack, 'Declarations');
+const triggersOf = (stack) => documentOf(stack, 'Triggers');
 
 /** Returns the routes that the stack's policies allow, as in POST/v1/topics/orders/messages. */
 function routesOf(stack) {
@@ -85,4 +89,4 @@ function warningsOf(construct) {
   return construct.node.metadata.filter(({ type }) => type === 'aws:cdk:warning').map(({ data }) => data);
 }
 
-module.exports = { OwnDeployment, declarationsOf, endpointOf, newApp, newFunction, newRole, newService, resourcesOf, routesOf, warningsOf };
+module.exports = { OwnDeployment, declarationsOf, endpointOf, newApp, newFunction, newRole, newService, resourcesOf, routesOf, triggersOf, warningsOf };

@@ -3,7 +3,7 @@ const { test } = require('node:test');
 const { CfnParameter, Duration, Stack } = require('aws-cdk-lib');
 const lambda = require('aws-cdk-lib/aws-lambda');
 const { SpillwayEventSource, Topic, TriggerMode } = require('..');
-const { OwnDeployment, declarationsOf, endpointOf, newApp, newFunction, newService, resourcesOf, routesOf, warningsOf } = require('./support');
+const { OwnDeployment, declarationsOf, endpointOf, newApp, newFunction, newService, resourcesOf, routesOf, triggersOf, warningsOf } = require('./support');
 
 const ASYNC = { mode: TriggerMode.ASYNC, jobTimeout: Duration.hours(1) };
 const SETTLE = ['ack', 'release', 'extend'].map((action) => `POST/v1/topics/orders/subscriptions/billing/${action}`);
@@ -13,7 +13,7 @@ function newOrders(stackProps) {
   return { stack, orders: new Topic(stack, 'Orders', { deployment, name: 'orders' }) };
 }
 
-const triggerOf = (stack) => declarationsOf(stack).topics.orders.subscriptions.billing.trigger;
+const triggerOf = (stack) => triggersOf(stack).topics.orders.subscriptions.billing.trigger;
 const permissionsOf = (stack) => resourcesOf(stack, 'AWS::Lambda::Permission');
 
 test('a synchronous trigger waits for its permission, and gives the function nothing', () => {
@@ -22,11 +22,13 @@ test('a synchronous trigger waits for its permission, and gives the function not
   fn.addEventSource(new SpillwayEventSource(orders, 'billing', { batchSize: 100, fair: true }));
   fn.addEventSource(new SpillwayEventSource(orders, 'audit'));
 
-  const { DependsOn, topics } = declarationsOf(stack);
-  assert.deepEqual(topics.orders.subscriptions.billing, { fair: true, trigger: { function: '<Bill.Arn>', batch: 100, 'call-timeout': '30s' } });
+  const { id, topics } = declarationsOf(stack);
+  const { DependsOn } = triggersOf(stack);
+  assert.deepEqual(topics, { orders: { subscriptions: { billing: { fair: true }, audit: {} } } });
+  assert.deepEqual(triggerOf(stack), { function: '<Bill.Arn>', batch: 100, 'call-timeout': '30s' });
   const [permission, ...others] = permissionsOf(stack);
   assert.deepEqual(permission.Properties, { Action: 'lambda:InvokeFunction', FunctionName: '<Bill.Arn>', Principal: '<Queue-DispatcherRoleArn>' });
-  assert.deepEqual([DependsOn, others, routesOf(stack), endpointOf(fn), warningsOf(fn)], [[permission.id], [], [], undefined, []]);
+  assert.deepEqual([DependsOn, others, routesOf(stack), endpointOf(fn), warningsOf(fn)], [[id, permission.id], [], [], undefined, []]);
 });
 
 for (const [seconds, options, expected, warning] of [
@@ -75,7 +77,7 @@ for (const [kind, make] of Object.entries({
     assert.equal(triggerOf(stack)['call-timeout'], undefined);
     const permissions = permissionsOf(stack);
     assert.deepEqual(permissions.map((p) => p.Properties.Action), ['lambda:GetFunctionConfiguration', 'lambda:InvokeFunction']);
-    assert.deepEqual(declarationsOf(stack).DependsOn, permissions.map((p) => p.id));
+    assert.deepEqual(triggersOf(stack).DependsOn, [declarationsOf(stack), ...permissions].map(({ id }) => id));
   });
 }
 

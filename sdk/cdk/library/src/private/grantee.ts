@@ -1,10 +1,11 @@
-import { Stack } from 'aws-cdk-lib';
-import { Grant, IGrantable, IPrincipal } from 'aws-cdk-lib/aws-iam';
+import { Aws, Fn, Resource, Stack } from 'aws-cdk-lib';
+import { CfnPolicy, Grant, IGrantable, IPrincipal } from 'aws-cdk-lib/aws-iam';
 import { Construct, IConstruct } from 'constructs';
 import type { IDeployment } from '../deployment';
 import { differ } from './declarations';
 import { fail } from './errors';
 import { acknowledgeWildcards } from './nag';
+import { awaitPrerequisites } from './prerequisites';
 import { Matching, Records } from './records';
 import { INLINE_POLICY_SIZES, LONGEST_ARN_PREFIX } from './tables.generated';
 
@@ -30,7 +31,7 @@ interface Identity {
 export class Grantee {
   public static of(deployment: IDeployment, grantable: IGrantable): Grantee {
     const known = grantees.get(deployment) ?? new Map<IPrincipal, Grantee>();
-    const grantee = known.get(grantable.grantPrincipal) ?? new Grantee(deployment, grantable);
+    const grantee = known.get(grantable.grantPrincipal) ?? new Grantee(deployment, grantable.grantPrincipal);
     grantees.set(deployment, known.set(grantable.grantPrincipal, grantee));
     return grantee;
   }
@@ -42,9 +43,9 @@ export class Grantee {
 
   private constructor(
     private readonly deployment: IDeployment,
-    private readonly grantable: IGrantable,
+    private readonly principal: IPrincipal,
   ) {
-    this.identity = identityOf(grantable.grantPrincipal);
+    this.identity = identityOf(principal);
     if (this.identity && this.identity.kind !== 'group' && !differ(Stack.of(this.identity.construct).region, Stack.of(deployment).region)) {
       this.records = new Records(deployment, this.identity.construct, this.identity.arn);
     }
@@ -55,15 +56,23 @@ export class Grantee {
     return this.records !== undefined;
   }
 
-  /** Allows patterns of the form "METHOD PATH". `what` describes them in an error, and `canSplit` is true if they cover several names. */
-  public allow(patterns: string[], matching: Matching, what: string, canSplit = false): Grant {
+  /**
+   * Allows patterns of the form "METHOD PATH" for `grantable`, which has this principal. `what` describes them in an error, and `canSplit`
+   * is true if they cover several names.
+   */
+  public allow(grantable: IGrantable, patterns: string[], matching: Matching, what: string, canSplit = false): Grant {
     const added = [...new Set(patterns)].filter((pattern) => !this.granted.has(pattern));
     this.reserve(added, what, canSplit);
     this.records?.add(patterns, matching);
     for (let i = 0; i < added.length; i += PATTERNS_PER_STATEMENT) {
       this.addStatement(added.slice(i, i + PATTERNS_PER_STATEMENT));
     }
-    return [...new Set(patterns.map((pattern) => this.granted.get(pattern)!))].reduce((all, grant) => all.combine(grant));
+    if (this.identity) {
+      nameImportedPolicy(this.identity.construct);
+    }
+    const grant = [...new Set(patterns.map((pattern) => this.granted.get(pattern)!))].reduce((all, each) => all.combine(each));
+    awaitPrerequisites({ deployment: this.deployment, grantable, grant, patterns, records: this.records?.parameters ?? [] });
+    return grant;
   }
 
   private addStatement(patterns: string[]): void {
@@ -71,14 +80,14 @@ export class Grantee {
     const prefix = `arn:${partition}:execute-api:${region}:${account}:${this.deployment.apiId}/$default/`;
     const routes = patterns.map(routeInArn);
     const grant = Grant.addToPrincipal({
-      grantee: this.grantable,
+      grantee: this.principal,
       actions: ['execute-api:Invoke'],
       resourceArns: routes.map((route) => prefix + route),
     });
     for (const pattern of patterns) {
       this.granted.set(pattern, grant);
     }
-    acknowledgeWildcards(this.deployment, grant, this.grantable, prefix, routes);
+    acknowledgeWildcards(this.deployment, grant, this.principal, prefix, routes);
   }
 
   private reserve(patterns: string[], what: string, canSplit: boolean): void {
@@ -109,6 +118,23 @@ function advice(kind: Identity['kind'], canSplit: boolean): string {
     return `Allow only the requests that the role makes, with grantRoutes. ${managed}`;
   }
   return `Grant one prefix such as "shop.*" for all topics, use the narrower grants of a Subscription, or use several roles. ${managed}`;
+}
+
+/**
+ * The CDK names the inline policy of an imported role or user after construct paths, so the stacks of one app would overwrite and
+ * delete each other's. A name that the app has chosen with `defaultPolicyName` stays.
+ */
+function nameImportedPolicy(principal: IConstruct): void {
+  if (Resource.isOwnedResource(principal)) {
+    return;
+  }
+  for (const child of principal.node.children) {
+    const policy = child.node.defaultChild;
+    if (/^(Default)?Policy/.test(child.node.id) && CfnPolicy.isCfnPolicy(policy)) {
+      // The stack's name could be too long, so this is the last part of its ID.
+      policy.policyName = `Policy${child.node.addr.slice(0, 18)}-${Fn.select(2, Fn.split('/', Aws.STACK_ID))}`;
+    }
+  }
 }
 
 function identityOf(principal: IPrincipal): Identity | undefined {

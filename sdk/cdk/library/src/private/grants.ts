@@ -38,7 +38,7 @@ export function grantRight(deployment: IDeployment, grantable: IGrantable, right
     }
   }
   const patterns = names.flatMap((name) => (name === '*' ? routesForAll : expand(routes, name)));
-  return grantee.allow(patterns, 'narrow', `the right ${right} on ${names.join(', ')}`, names.length > 1);
+  return grantee.allow(grantable, patterns, 'narrow', `the right ${right} on ${names.join(', ')}`, names.length > 1);
 }
 
 export function grantSettle(deployment: IDeployment, grantable: IGrantable, topic: string, subscription: string): Grant {
@@ -47,7 +47,7 @@ export function grantSettle(deployment: IDeployment, grantable: IGrantable, topi
 
 /** Allows routes that IAM cannot mistake for others, so that any principal may get them. `what` describes them in an error. */
 export function grantExact(deployment: IDeployment, grantable: IGrantable, routes: string[], what: string): Grant {
-  return granteeOf(deployment, grantable).allow(routes, 'narrow', what);
+  return granteeOf(deployment, grantable).allow(grantable, routes, 'narrow', what);
 }
 
 export function grantRoutes(deployment: IDeployment, grantable: IGrantable, routes: string[]): Grant {
@@ -59,7 +59,7 @@ export function grantRoutes(deployment: IDeployment, grantable: IGrantable, rout
       fail(deployment, `the route ${JSON.stringify(route)} must be a method and a path, as in "GET /v1/topics"`);
     }
   }
-  return granteeOf(deployment, grantable).allow(routes, 'wide', routes.join(', '));
+  return granteeOf(deployment, grantable).allow(grantable, routes, 'wide', routes.join(', '));
 }
 
 function kindOf(name: string): NameKind {

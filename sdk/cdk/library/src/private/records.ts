@@ -1,4 +1,4 @@
-import { Stack } from 'aws-cdk-lib';
+import { Aws, Stack } from 'aws-cdk-lib';
 import { CfnParameter } from 'aws-cdk-lib/aws-ssm';
 import { IConstruct } from 'constructs';
 import type { IDeployment } from '../deployment';
@@ -24,6 +24,10 @@ export class Records {
     private readonly principalArn: string,
   ) {}
 
+  public get parameters(): CfnParameter[] {
+    return this.records.map((record) => record.parameter);
+  }
+
   public add(patterns: string[], matching: Matching): void {
     for (const pattern of patterns) {
       if (!this.records.some((record) => record[matching].includes(pattern))) {
@@ -39,7 +43,8 @@ export class Records {
   private addRecord(): GrantRecord {
     const id = `SpillwayGrants${this.deployment.node.addr.slice(0, 10)}${this.principal.node.addr.slice(0, 18)}${this.records.length}`;
     const parameter = new CfnParameter(Stack.of(this.principal), id, {
-      name: `/spillway/${this.deployment.apiId}/grants/${id}`,
+      // The ID comes from construct paths, which are the same in each stack to which one app is deployed.
+      name: `/spillway/${this.deployment.apiId}/grants/${Aws.STACK_NAME}-${id}`,
       type: 'String',
       value: '',
       description: 'Routes of Spillway that a role or user was granted',

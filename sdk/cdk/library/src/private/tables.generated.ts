@@ -177,6 +177,7 @@ export const WORK_ROUTES = [
 
 /** The parts of a job queue. */
 export const JOB_QUEUE_NAMES = {
+  "completionSuffix": ".done",
   "deadLettersSuffix": ".dead",
   "resultsSuffix": ".results",
   "subscription": "workers"
