@@ -140,6 +140,7 @@ func TestUploadOriginMayDependOnAGrantee(t *testing.T) {
 	tpl := parse(t, app, "A")
 	noCycle(t, tpl)
 	wantEarlier(t, tpl, tpl.one(t, stacks.BucketCORSType, ""), tpl.one(t, "AWS::Lambda::Url", ""), tpl.one(t, declarationsType, ""))
-	// CloudFormation deletes in the opposite order.
-	wantEarlier(t, tpl, function(t, tpl, spillway.Compactor), tpl.one(t, "Custom::S3AutoDeleteObjects", ""))
+	// CloudFormation deletes in the opposite order. The CDK library gives this resource the same ID, to be able to take the stack over.
+	emptier := tpl.one(t, "Custom::S3AutoDeleteObjects", "SpillwayBucketAutoDeleteObjectsCustomResource287B2E4A")
+	wantEarlier(t, tpl, function(t, tpl, spillway.Compactor), emptier)
 }

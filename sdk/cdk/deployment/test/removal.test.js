@@ -28,6 +28,8 @@ for (const id of ['Spillway', 'Queue']) {
     const [policy, ...others] = find(destroyed, 'S3::BucketPolicy');
     assert.deepEqual([policy.PolicyDocument.Statement.map(({ Effect }) => Effect), others], [['Deny', 'Deny', 'Allow'], []]);
     const [emptier] = idsOf(destroyed, 'Custom::S3AutoDeleteObjects');
+    // The Go construct's tests have the same ID, and internal/aws/deployed finds it by the prefix and the number of hashes.
+    assert.match(emptier, id === 'Spillway' ? /^SpillwayBucketAutoDeleteObjectsCustomResource287B2E4A$/ : /^QueueSpillwayBucketAutoDeleteObjectsCustomResource287B2E4A\w{8}$/);
     const writers = idsOf(destroyed, 'AWS::Lambda::Function').filter((each) => !/KeyGuard|AutoDelete/.test(each));
     assert.deepEqual(writers.map((fn) => earlierThan(destroyed, fn).includes(emptier)), Array(7).fill(true));
   });
