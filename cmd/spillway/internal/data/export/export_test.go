@@ -202,6 +202,18 @@ func object(t *testing.T, store *s3.Client, key string) (Target, func() []byte) 
 	}
 }
 
+func TestConflictAtTheCompletionAdvisesARestart(t *testing.T) {
+	fake := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "<Error><Code>ConditionalRequestConflict</Code></Error>", http.StatusConflict)
+	}))
+	defer fake.Close()
+	store := s3.New(s3.Options{BaseEndpoint: &fake.URL, Region: "us-east-1", UsePathStyle: true, Credentials: aws.AnonymousCredentials{}})
+	err := (&Object{S3: store, Bucket: "backups", Key: "output"}).finish(t.Context(), &state{Upload: "id", Size: 1})
+	if !queue.Is(err, queue.KindConflict) || !strings.Contains(err.Error(), "--restart") {
+		t.Errorf("got %v", err)
+	}
+}
+
 // The response to the request that created an empty output was lost, so the request is retried.
 func TestEmptyObjectSurvivesLostResponse(t *testing.T) {
 	_, c := serve(t, 0)
