@@ -149,7 +149,9 @@ func (wr *watcher) round(ctx context.Context) {
 		pending, err = wr.scan(scanCtx, watches)
 	}
 	jobs, age := wr.report(watches, last, pending, err)
-
+	if ctx.Err() != nil {
+		return
+	}
 	now := wr.Clock()
 	sleep(ctx, scanGap(now.Sub(began), jobs), wr.Hub.Closed(), nil)
 	if sleep(ctx, now.Add(scanInterval(age)).Sub(wr.Clock()), wr.kick, signal) {

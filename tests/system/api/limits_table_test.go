@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -110,6 +111,9 @@ func otherLimits() []limit {
 			post(billingPath+"/claims", `{"max_bytes":%d}`, queue.MaxClaimBytes+1), "Claim again, or with `deliver` set to `reference`."),
 		newLimit("`wait` of a claim", asSpan, queue.MaxWait).exceededBy(
 			post(billingPath+"/claims", `{"wait":%v}`, queue.MaxWait.Seconds()+1), "Claim again."),
+		newLimit("jobs in one wait", asCount, queue.MaxWaitIDs).exceededBy(
+			limitRequest{method: http.MethodGet, path: "/v1/topics/orders/jobs/wait?ids=" + strings.Repeat("x,", queue.MaxWaitIDs+1)},
+			"Send several requests, as the SDKs do."),
 		newLimit("visibility timeout", asSpan, queue.MaxVisibilityTimeout).exceededBy(
 			post(billingPath+"/claims", `{"visibility_timeout":%v}`, queue.MaxVisibilityTimeout.Seconds()+1), "Extend the claim."),
 		newLimit("`delay` of a release, a retry or a postponement", asSpan, queue.MaxReleaseDelay).exceededBy(

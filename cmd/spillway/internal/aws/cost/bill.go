@@ -209,6 +209,8 @@ func functionParts(w Workload, u *Usage) []Part {
 		return append(parts, u.forwarded.part(w))
 	case w.Async:
 		return append(parts, u.jobs.part(w))
+	case w.ResultWait > 0:
+		return append(parts, resultWaitPart(w, u))
 	}
 	return parts
 }

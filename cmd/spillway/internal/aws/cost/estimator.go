@@ -40,7 +40,7 @@ func (w *Workload) withoutPrices() Workload {
 	run.Stack, run.RecoveryDays, run.Workers, run.Processes, run.Topics = Stack{}, 0, 0, 0, 0
 	run.Replays, run.HandlerTime = min(w.Replays, 1), 0
 	run.Async, run.RunningJobs, run.Extensions, run.LimitPerKey = false, 0, 0, 0
-	run.JobQueue, run.Progress = false, 0
+	run.JobQueue, run.Progress, run.ResultWait = false, 0, 0
 	return run
 }
 

@@ -37,6 +37,10 @@ func (w *Workload) checkJobQueue() error {
 		return errors.New("--progress: must not be negative")
 	case !w.JobQueue && w.Progress > 0:
 		return errors.New("--progress: applies only to --job-queue")
+	case w.ResultWait < 0 || w.ResultWait > queue.MaxMaxDelay:
+		return errors.New("--result-wait: must be 0 to 366 days")
+	case !w.JobQueue && w.ResultWait > 0:
+		return errors.New("--result-wait: applies only to --job-queue")
 	case !w.JobQueue:
 	case w.HandlerTime == 0:
 		return errors.New("--job-queue: needs the duration of a job, as in --handler-time 1m")

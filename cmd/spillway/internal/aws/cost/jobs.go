@@ -78,6 +78,8 @@ type jobUsage struct {
 	// extend is the usage of some extensions, and progress that of the given number of reports.
 	extend, progress FunctionUsage
 	reports          int64
+	// pendingPolls and lastPolls are the usage of some requests of callers that wait for results.
+	pendingPolls, lastPolls FunctionUsage
 	// leader is what the running jobs add to the cost of each run of the leader.
 	leader float64
 }

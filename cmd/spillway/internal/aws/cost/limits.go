@@ -92,14 +92,19 @@ func measureLimitedJobs(ctx context.Context, w Workload) (*jobUsage, error) {
 	if u.consume, err = r.consume.usageOf(func() error { return r.workUnderLimit(ctx, int(u.jobs), places) }); err != nil {
 		return nil, err
 	}
-	if u.extend, err = r.consume.usageOf(func() error { return r.extendSome(ctx) }); err != nil || w.reportsPerRequest == 0 {
+	if u.extend, err = r.consume.usageOf(func() error { return r.extendSome(ctx) }); err != nil || !w.JobQueue {
 		return u, err
 	}
-	u.progress, err = r.consume.usageOf(func() (err error) {
-		u.reports, err = r.reportSome(ctx)
-		return err
-	})
-	return u, err
+	if w.reportsPerRequest > 0 {
+		u.progress, err = r.consume.usageOf(func() (err error) {
+			u.reports, err = r.reportSome(ctx)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return u, r.measurePolls(ctx, u)
 }
 
 // workUnderLimit claims until the given number of jobs have started. Once all places are in use, each claim carries the ack of a random job,

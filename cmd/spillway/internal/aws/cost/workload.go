@@ -45,6 +45,8 @@ type Workload struct {
 	// interval Progress, unless that is 0.
 	JobQueue bool          `json:"job_queue,omitempty"`
 	Progress time.Duration `json:"-"`
+	// ResultWait, if not 0, is how long a caller of its own waits for each job's result.
+	ResultWait time.Duration `json:"-"`
 	// Async replaces the workers of each subscription with an asynchronous trigger. Its jobs take HandlerTime, and each extends
 	// its claim Extensions times.
 	Async      bool `json:"async,omitempty"`

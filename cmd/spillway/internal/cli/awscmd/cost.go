@@ -21,7 +21,7 @@ import (
 type costFlags struct {
 	size                               units.Size
 	keep, keepConsumed, commitInterval units.Duration
-	handlerTime, progress              units.Duration
+	handlerTime, progress, resultWait  units.Duration
 	triggerMode                        string
 	stack                              costStackFlags
 	w                                  cost.Workload
@@ -54,8 +54,8 @@ also set --claim to its concurrency. If the estimate may be more than 25% too lo
 With --max-in-flight-per-key, each key is assumed to have jobs that wait for that limit.
 
 With --job-queue, each message is a job that takes --handler-time and has a result of its own size. Jobs and
-results are kept for a job queue's default times. --progress adds the handlers' reports of progress. The price
-leaves out your own requests for statuses and results.
+results are kept for a job queue's default times. --progress adds the handlers' reports of progress, and
+--result-wait a caller that waits for each result. The price leaves out your own requests for statuses.
 
 With --trigger-mode async, an asynchronous trigger replaces the workers, and each message is a job that takes
 --handler-time. Jobs start as they arrive, at --rate. For a backlog that keeps the trigger's concurrency in use,
@@ -138,6 +138,7 @@ on other services. The advice always uses the lean preset, except for the settin
 	fs.IntVar(&f.w.LimitPerKey, "max-in-flight-per-key", 0, "the subscriptions' limit per key; needs --handler-time (default: none)")
 	fs.BoolVar(&f.w.JobQueue, "job-queue", false, "price a job queue whose jobs have results; needs --handler-time")
 	fs.Var(&f.progress, "progress", "time between a handler's reports of progress; needs --job-queue (default: none)")
+	fs.Var(&f.resultWait, "result-wait", "how long a caller waits for each job's result; needs --job-queue (default: nobody waits)")
 	fs.StringVar(&f.triggerMode, "trigger-mode", "sync", "sync prices workers, and a synchronous trigger beside them; async prices an asynchronous trigger")
 	fs.IntVar(&f.w.RunningJobs, "running-jobs", 0, "concurrency of an asynchronous trigger with a backlog; replaces --rate (default: no backlog)")
 	fs.IntVar(&f.w.Extensions, "extensions", 0, "how many times each asynchronous job extends its claim")
@@ -201,7 +202,7 @@ func runCost(ctx context.Context, env *app.Env, f *costFlags) error {
 	}
 	w := f.stack.apply(f.w, f.stack.preset)
 	w.Size, w.Keep, w.Consumed, w.CommitInterval = int(f.size.Bytes), f.keep.D, f.keepConsumed.D, f.commitInterval.D
-	w.HandlerTime, w.Progress = f.handlerTime.D, f.progress.D
+	w.HandlerTime, w.Progress, w.ResultWait = f.handlerTime.D, f.progress.D, f.resultWait.D
 	if err := w.Check(); err != nil {
 		return exit.Usagef("%w", err)
 	}

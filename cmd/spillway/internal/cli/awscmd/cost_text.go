@@ -152,6 +152,9 @@ func billConditions(w cost.Workload, callMessages int) string {
 	if w.Progress > 0 {
 		limit += " and progress every " + amount.Text(w.Progress)
 	}
+	if w.ResultWait > 0 {
+		limit += ".\nEach result has a caller of its own, which waits for " + amount.Text(w.ResultWait)
+	}
 	if w.JobQueue {
 		limit += ".\nThe prices of the other services include no results, statuses or progress"
 	}
