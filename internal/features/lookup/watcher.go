@@ -68,7 +68,8 @@ func (r *request) watch(jobs []*query, since time.Time, last bool) *watch {
 	key := watcherKey{r.topic.ID(), r.req.Topic, r.req.Subscription}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if w.watcher = r.watchers[key]; w.watcher == nil {
+	w.watcher = r.watchers[key]
+	if w.watcher == nil {
 		// The watcher serves other callers too, so it gets neither this request's deadline nor its rights.
 		ctx, stop := context.WithCancel(context.Background())
 		own := &request{Service: r.Service, req: Request{Topic: key.name, Subscription: key.subscription}, topic: r.topic}

@@ -94,11 +94,11 @@ func (s *server) waitFor(c *requestContext, req lookup.Request) error {
 		job := wire.EndedJob{ID: e.ID}
 		if e.Err != nil {
 			job.Error = wire.ErrorOf(e.Err)
-		} else if job.Job, failure = s.convertOutcome(c, req, e.Outcome); failure != nil {
-			return false
+		} else {
+			job.Job, failure = s.convertOutcome(c, req, e.Outcome)
 		}
 		encoded.Reset()
-		failure = encodeJSON(encoded, &job)
+		failure = cmp.Or(failure, encodeJSON(encoded, &job))
 		used += encoded.Len()
 		out.More = used > waitResponseBytes
 		if !out.More || len(out.Jobs) == 0 {
