@@ -2,7 +2,7 @@
 import { combineCrc32c, crc32c, formatChecksum } from "./crc32c.js";
 import { isRetryable, SpillwayError, toError } from "./errors.js";
 import { origin, throwNoResponse } from "./http.js";
-import { platform, type Sink } from "./platform.js";
+import { type ApiResponse, platform, type Sink } from "./platform.js";
 import { type Progress, retry } from "./retry.js";
 import { iterate } from "./sources.js";
 import { type Location, type Reference, type StoredBody, validateFormat } from "./stored-body.js";
@@ -257,7 +257,7 @@ async function* coalesce(chunks: AsyncIterable<Uint8Array>, buffer: Uint8Array):
 }
 
 /** Returns true if a successful response has the requested range, and false if it has the whole object. */
-function validateResponse({ status, headers, type }: Response, first: number, length: number, isDecoded: boolean): boolean {
+function validateResponse({ status, headers, type }: ApiResponse, first: number, length: number, isDecoded: boolean): boolean {
   if (isDecoded && !/^(identity|aws-chunked|)$/i.test(headers.get("Content-Encoding") ?? "")) throw decompressedError();
   if (status === 200) return false;
   const [range, declared] = [headers.get("Content-Range"), headers.get("Content-Length")];

@@ -6,10 +6,11 @@ import http, { type ClientRequest, type IncomingMessage } from "node:http";
 import https from "node:https";
 import { createRequire } from "node:module";
 import { hostname } from "node:os";
+import { text as readText } from "node:stream/consumers";
 import tls from "node:tls";
 import { nodeFiles } from "./node-files.js";
 import { gather } from "./node-gather.js";
-import { type Authorities, type Gathering, type HttpRequest, platform, type PutBody, type Strings } from "./platform.js";
+import { type Authorities, type Downloaded, type Gathering, type HttpRequest, platform, type PutBody, type Strings } from "./platform.js";
 
 /** A body of up to this size is written whole before a proxy can close the connection. */
 export const SMALL_BODY_BYTES = 32 << 10;
@@ -187,12 +188,17 @@ async function writeChunks(request: ClientRequest, body: PutBody): Promise<void>
   request.end();
 }
 
-async function nodeGet(url: string, options: HttpRequest, gathering?: Gathering): Promise<{ response: Response; body?: AsyncIterable<Uint8Array> }> {
+async function nodeGet(url: string, options: HttpRequest, gathering?: Gathering): Promise<Downloaded> {
   const request = { ...options, headers: { ...IDENTITY, ...options.headers } };
   for (let redirects = 0; ; redirects++) {
     const incoming = await nodeRequest(url, request, (outgoing) => outgoing.end());
     const { statusCode: status = 500, headers } = incoming;
-    if (status < 300) return { response: new Response(null, { status, headers: headers as Strings }), body: gathering ? gather(incoming, gathering) : incoming };
+    if (status < 300) {
+      // The first use of Response would make Node.js load all of fetch.
+      const get = (name: string): string | null => headers[name.toLowerCase()]?.toString() ?? null;
+      const response = { ok: true, status, type: "basic" as const, headers: { get }, body: null, text: () => readText(incoming) };
+      return { response, body: gathering ? gather(incoming, gathering) : incoming };
+    }
     if (status >= 400 || !headers.location || redirects === MAX_REDIRECTS) return { response: toResponse(incoming) };
     incoming.resume();
     url = new URL(headers.location, url).href;

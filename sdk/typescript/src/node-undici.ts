@@ -4,7 +4,7 @@
 // undici would run inside its sandbox, where it misses the mocks of a setup file and is subject to fake timers.
 import { promisify } from "node:util";
 import { unzip } from "node:zlib";
-import { type Dispatcher, getGlobalDispatcher, request as undiciRequest } from "undici";
+import { type Dispatcher, getGlobalDispatcher, Headers, request as undiciRequest } from "undici";
 import { IDENTITY, isFetchReplaced, SMALL_BODY_BYTES } from "./node-platform.js";
 import { type ApiResponse, type HttpRequest, platform, type Strings } from "./platform.js";
 

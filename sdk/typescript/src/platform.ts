@@ -14,6 +14,9 @@ export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
 /** What the SDK reads of the response to an API request. */
 export type ApiResponse = Pick<Response, "ok" | "status" | "type" | "text"> & { headers: Pick<Headers, "get"> };
 
+/** If there is a `body`, it replaces that of the response, which `fetch` may have decompressed. */
+export type Downloaded = { response: ApiResponse & Pick<Response, "body">; body?: AsyncIterable<Uint8Array> };
+
 export interface HttpRequest {
   method?: string;
   headers?: Strings;
@@ -62,8 +65,8 @@ interface Platform {
   call(url: string, request: HttpRequest): Promise<ApiResponse>;
   /** Uploads to a presigned URL. */
   put(url: string, request: HttpRequest, body: PutBody): Promise<Response>;
-  /** Downloads from a presigned URL. If there is a `body`, it replaces that of the response, which `fetch` may have decompressed. */
-  get(url: string, request: HttpRequest, gathering?: Gathering): Promise<{ response: Response; body?: AsyncIterable<Uint8Array> }>;
+  /** Downloads from a presigned URL. */
+  get(url: string, request: HttpRequest, gathering?: Gathering): Promise<Downloaded>;
   /** Returns whether the application has installed a global dispatcher of undici since the SDK was loaded. */
   isDispatcherReplaced?(): boolean;
   createMd5(): { update(bytes: Uint8Array): unknown; digest(): Uint8Array };

@@ -2,6 +2,7 @@
 import type { Connection } from "./connection.js";
 import { SpillwayError } from "./errors.js";
 import { abortAfter, responseError } from "./http.js";
+import type { ApiResponse } from "./platform.js";
 import { MAX_TIMER } from "./waiting.js";
 
 /** A body of up to this size travels in one request. */
@@ -53,7 +54,7 @@ export class StallTimer {
 }
 
 /** Returns the error for a response to a presigned URL. Of an XML error, only the code is kept, because the rest may quote the URL. */
-export function storeError(response: Response, text: string): SpillwayError {
+export function storeError(response: ApiResponse, text: string): SpillwayError {
   const error = responseError(response, text);
   const store_code = /<Code>(\w{1,64})<\/Code>/.exec(text)?.[1];
   Object.assign(error.details, { status: response.status }, store_code && { store_code });
