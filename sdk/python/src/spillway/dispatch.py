@@ -150,7 +150,7 @@ class Dispatcher:
         return has_free_slot and releases_keep_up and not self.claims.results.is_backed_up()
 
     def _linger(self) -> None:
-        """Waits briefly for the handlers that are about to finish, unless they return results, which no claim carries."""
+        """Waits briefly for handlers that are about to finish, unless they return results, which no claim carries."""
         if self._last_had_result and not self.claims.is_metered:
             return
         linger = CLAIM_LINGER_METERED if self.claims.is_metered else CLAIM_LINGER
