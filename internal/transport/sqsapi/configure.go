@@ -38,7 +38,7 @@ func (set attributes) topicPatch(current *topics.Config, fifo bool) *wire.TopicP
 	}
 	if n, err := strconv.Atoi(set[attrRetention]); err == nil {
 		consumed := current.Retention.Consumed
-		if createdAsQueue(current) && current.Retention.Age <= KeepDeleted && current.Compaction == "" {
+		if sqsqueue.CreatedAsQueue(current) && current.Retention.Age <= KeepDeleted && current.Compaction == "" {
 			consumed = cmp.Or(consumed, KeepDeleted)
 		}
 		if consumed >= seconds(n) {
@@ -52,22 +52,13 @@ func (set attributes) topicPatch(current *topics.Config, fifo bool) *wire.TopicP
 	return p
 }
 
-// editSQSSettings applies edit to a copy of a config's SQS settings, and puts the copy into the config.
-func editSQSSettings(c *topics.SubscriptionConfig, edit func(*record.SQSQueue) error) error {
-	old := sqsSettings(c)
-	c.SQS = &record.SQSQueue{Attributes: map[string]string{}, Tags: map[string]string{}, Modified: old.Modified}
-	maps.Copy(c.SQS.Attributes, old.Attributes)
-	maps.Copy(c.SQS.Tags, old.Tags)
-	return edit(c.SQS)
-}
-
 // updateSQSSettings applies edit to the stored SQS settings of the request's queue.
 func (c *request) updateSQSSettings(edit func(*record.SQSQueue) error) error {
 	if c.denied != nil {
 		return c.repeatEdit(edit)
 	}
 	_, err := c.Topics.UpdateSubscriptionWith(c.ctx, c.q.name, Subscription, wire.SubscriptionConfig{}, topics.SubscriptionHooks{
-		Edit: func(config *topics.SubscriptionConfig) error { return editSQSSettings(config, edit) },
+		Edit: func(config *topics.SubscriptionConfig) error { return sqsqueue.EditSettings(config, edit) },
 	})
 	return err
 }
@@ -87,7 +78,7 @@ func (ch change) apply(c *topics.SubscriptionConfig, now queue.Millis) error {
 	if text, ok := ch.set[attrRedrive]; ok {
 		c.DeadLetterTopic, c.MaxDeliveries = parseRedrive(text)
 	}
-	return editSQSSettings(c, func(stored *record.SQSQueue) error {
+	return sqsqueue.EditSettings(c, func(stored *record.SQSQueue) error {
 		stored.Modified = now
 		if ch.set[attrKMSKey] != "" {
 			delete(stored.Attributes, attrManagedSSE)
@@ -101,7 +92,7 @@ func (ch change) apply(c *topics.SubscriptionConfig, now queue.Millis) error {
 			delete(stored.Attributes, attrKMSReuse)
 		}
 		if perGroup := stored.Attributes[attrDedupScope] == scopeGroup; perGroup != wasPerGroup && now != 0 {
-			setTime(stored, sqsqueue.AttrScopeChanged, now)
+			sqsqueue.SetTime(stored, sqsqueue.AttrScopeChanged, now)
 		}
 		maps.DeleteFunc(stored.Attributes, func(name, value string) bool { // drop the attributes that native settings hold
 			return value == "" || name == attrDelay || name == attrMaxBytes || name == attrRetention || name == attrFIFO ||

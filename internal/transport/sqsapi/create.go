@@ -15,14 +15,13 @@ import (
 	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
+	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // originAttribute marks a topic that CreateQueue created. Only such a topic is deleted with its queue.
 const originAttribute = topics.OriginAttribute
-
-func createdAsQueue(c *topics.Config) bool { return c.Attributes[originAttribute] == Subscription }
 
 // creation is a validated CreateQueue request.
 type creation struct {
@@ -162,10 +161,10 @@ func (a *API) create(ctx context.Context, m *catalog.Map, spec *creation) error 
 		if err != nil && !queue.Is(err, queue.KindExists) {
 			return err
 		}
-	} else if createdAsQueue(&m.Topic.Config) && len(m.Subscriptions) > 0 {
+	} else if sqsqueue.CreatedAsQueue(&m.Topic.Config) && len(m.Subscriptions) > 0 {
 		start.Kind = topics.StartLatest // the topic's messages belonged to a deleted queue
 		if spec.fifo {
-			if err := a.forgetDedupIDs()(&spec.config); err != nil {
+			if err := sqsqueue.ForgetDedupIDs(a.Clock)(&spec.config); err != nil {
 				return err
 			}
 		}
@@ -176,7 +175,7 @@ func (a *API) create(ctx context.Context, m *catalog.Map, spec *creation) error 
 		if hasDeclaredTopic(ctx) {
 			config.Attributes = nil // without originAttribute, no default replaces a declared setting
 		}
-		if createdAsQueue(&config) && len(current.Subscriptions) == 0 { // a new topic, possibly from a concurrent request
+		if sqsqueue.CreatedAsQueue(&config) && len(current.Subscriptions) == 0 { // a new topic, possibly from a concurrent request
 			return set.topicPatch(&config, spec.fifo)
 		}
 		return spec.set.topicPatch(&config, spec.fifo) // SQS's defaults could drop messages that others need

@@ -7,6 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -77,7 +78,7 @@ func (c *request) describeDifference(name string, set attributes) string {
 func (c *request) repeatEdit(edit func(*record.SQSQueue) error) error {
 	config := c.q.sub.SubscriptionConfig
 	before := sqsSettings(&config)
-	switch err := editSQSSettings(&config, edit); {
+	switch err := sqsqueue.EditSettings(&config, edit); {
 	case err != nil:
 		return err
 	case !maps.Equal(config.SQS.Tags, before.Tags):

@@ -1,5 +1,5 @@
-// Package sqsqueue has the rules for adding messages to an SQS queue: its size limit, delay and deduplication. The SQS
-// API and the queue subscribers of SNS topics share it.
+// Package sqsqueue has the rules for adding messages to an SQS queue: its size limit, delay and deduplication. It also
+// purges one. The SQS API, the native API and the queue subscribers of SNS topics share it.
 //
 // Invariant: the messages of a FIFO group get increasing sequence numbers, even while the queue's delay changes.
 //
