@@ -41,29 +41,13 @@ func (l *Log) Isolate(ctx context.Context, source *record.Ref, index *batch.Inde
 	if !ok {
 		return nil, nil, corrupt(source, "the ref's run is not in its batch")
 	}
-	// The name and the bytes depend only on the source and the window, so all processes find the same copy, and no name is
-	// used again after its deletion.
-	window := queue.MillisOf(l.clock().Truncate(copyWindow))
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s %d %d", window, source.Object, source.Pos, position))
-	id := [batch.NonceSize]byte(sum[:])
-	name := record.PayloadID(window, string(queue.EntryIDOf(id)))
-	c := &messageCopy{
-		source: source, position: position, entry: entry, key: blob.PrefixBatches + name, prefix: index.AppendPrefixOf(nil, position, id),
-	}
-	c.garbage = &record.Garbage{
-		Due: window.Add(copyWindow + queue.GracePeriod), ID: string(queue.EntryIDOf(id)), Runs: []record.Run{{Object: c.key, Count: 1, Total: 1}},
-	}
+	c := l.newCopy(source, position, entry, "")
+	c.prefix = index.AppendPrefixOf(nil, position, c.id)
 	header, err := batch.ParseHeader(c.prefix)
 	if err != nil {
 		return nil, nil, err
 	}
-
-	if entry.BodyLen > MaxRequestCopyBytes {
-		err = l.copyInBackground(ctx, c)
-	} else {
-		err = l.copyInRequest(ctx, c, id[0]%requestCopies)
-	}
-	if err != nil {
+	if err := l.makeCopy(ctx, c); err != nil {
 		return nil, nil, err
 	}
 	ref := *source
@@ -73,14 +57,63 @@ func (l *Log) Isolate(ctx context.Context, source *record.Ref, index *batch.Inde
 	return &ref, c.prefix, nil
 }
 
-// messageCopy is an uncompressed batch of one record that is to be stored under key.
+// IsolateBody returns a payload ref whose object is exactly the body of one message. Unless that is the message's own upload, it is
+// a copy, which lives as long as one of Isolate. Errors are the same.
+func (l *Log) IsolateBody(ctx context.Context, source *record.Ref, position int) (*record.Ref, error) {
+	var entry batch.Entry
+	if source.Kind == record.RefPayload {
+		if alone, err := l.FillsObject(ctx, source); alone || err != nil {
+			return source, err
+		}
+		entry.BodyLen, entry.BodyCRC = source.Len, source.CRC
+	} else {
+		index, _, err := l.IndexAlone(ctx, source)
+		if err != nil {
+			return nil, err
+		}
+		var ok bool
+		if entry, ok = index.Entry(position); !ok {
+			return nil, corrupt(source, "the ref's run is not in its batch")
+		}
+	}
+	c := l.newCopy(source, position, entry, " body")
+	c.unverified = source.Kind == record.RefPayload && !source.HasCRC
+	if err := l.makeCopy(ctx, c); err != nil {
+		return nil, err
+	}
+	return &record.Ref{Kind: record.RefPayload, Object: c.key, Len: entry.BodyLen, CRC: entry.BodyCRC, HasCRC: !c.unverified}, nil
+}
+
+// messageCopy is the body of one message after a prefix, which is to be stored under key. With the prefix, it is an uncompressed batch.
 type messageCopy struct {
 	source   *record.Ref
 	position int
 	entry    batch.Entry
-	key      string
-	prefix   []byte
-	garbage  *record.Garbage
+	// unverified is set for an upload without a checksum.
+	unverified bool
+	id         [batch.NonceSize]byte
+	key        string
+	prefix     []byte
+	garbage    *record.Garbage
+}
+
+// newCopy names a copy. The name and the bytes depend only on the source, the form and the window, so all processes find the same
+// copy, and no name is used again after its deletion.
+func (l *Log) newCopy(source *record.Ref, position int, entry batch.Entry, form string) *messageCopy {
+	window := queue.MillisOf(l.clock().Truncate(copyWindow))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s %d %d%s", window, source.Object, source.Pos, position, form))
+	c := &messageCopy{source: source, position: position, entry: entry, id: [batch.NonceSize]byte(sum[:])}
+	name := string(queue.EntryIDOf(c.id))
+	c.key = blob.PrefixBatches + record.PayloadID(window, name)
+	c.garbage = &record.Garbage{Due: window.Add(copyWindow + queue.GracePeriod), ID: name, Runs: []record.Run{{Object: c.key, Count: 1, Total: 1}}}
+	return c
+}
+
+func (l *Log) makeCopy(ctx context.Context, c *messageCopy) error {
+	if c.entry.BodyLen > MaxRequestCopyBytes {
+		return l.copyInBackground(ctx, c)
+	}
+	return l.copyInRequest(ctx, c, c.id[0]%requestCopies)
 }
 
 func (l *Log) copyInRequest(ctx context.Context, c *messageCopy, slot byte) error {
@@ -117,7 +150,7 @@ func (l *Log) hasCopy(ctx context.Context, c *messageCopy) (bool, error) {
 func (l *Log) storeCopy(ctx context.Context, c *messageCopy) error {
 	expected := blob.Expected{
 		Size:   int64(len(c.prefix)) + c.entry.BodyLen,
-		CRC32C: blob.CombineCRC32C(blob.CRC32C(c.prefix), c.entry.BodyCRC, c.entry.BodyLen), HasCRC32C: true,
+		CRC32C: blob.CombineCRC32C(blob.CRC32C(c.prefix), c.entry.BodyCRC, c.entry.BodyLen), HasCRC32C: !c.unverified,
 	}
 	if err := l.disk.AcquireForCopy(expected.Size); err != nil {
 		return err
@@ -152,18 +185,29 @@ func copyFailed(err error) error {
 	}
 }
 
-// FillsObject reports whether a ref's batch is all that its object holds. It may cost a request to the object store.
+// FillsObject reports whether a ref's batch or payload is all that its object holds. It may cost a request to the object store.
 func (l *Log) FillsObject(ctx context.Context, ref *record.Ref) (bool, error) {
-	if ref.Pos != 0 {
+	if ref.Inline || ref.Pos != 0 {
 		return false, nil
 	}
 	info, err := l.blob.Head(ctx, ref.Object)
 	return info.Size == ref.Len, err
 }
 
-// OpenBody streams the body of one record of a batch in the object store. Only a compressed body is held in memory. The caller
-// must verify the checksum. Errors are those of Data.
+// OpenBody streams a payload, or the body of one record of a batch. Only a body that is compressed or in the metadata store is held
+// in memory. The caller must verify the checksum. Errors are those of Data.
 func (l *Log) OpenBody(ctx context.Context, ref *record.Ref, position int) (io.ReadCloser, error) {
+	switch {
+	case ref.Inline || ref.Len == 0:
+		prefixes, err := l.BodyPrefixes(ctx, ref, position, 1, MaxRequestCopyBytes)
+		if err != nil {
+			return nil, err
+		}
+		return io.NopCloser(bytes.NewReader(prefixes[0].Data)), nil
+	case ref.Kind == record.RefPayload:
+		body, _, err := l.blob.Open(ctx, ref.Object, blob.Span{Pos: ref.Pos, Len: ref.Len})
+		return body, err
+	}
 	index, _, err := l.Index(ctx, ref)
 	if err != nil {
 		return nil, err

@@ -219,25 +219,31 @@ func (s *Service) Get(ctx context.Context, topic string, id queue.DelayedID) (Me
 
 // GetPrefix is like Get. bodyBytes has the same meaning as in ListOptions.
 func (s *Service) GetPrefix(ctx context.Context, topic string, id queue.DelayedID, bodyBytes *int) (Message, error) {
+	msg, _, err := s.GetWithRef(ctx, topic, id, bodyBytes)
+	return msg, err
+}
+
+// GetWithRef is GetPrefix, and also returns the ref of the message's bytes.
+func (s *Service) GetWithRef(ctx context.Context, topic string, id queue.DelayedID, bodyBytes *int) (Message, *record.Ref, error) {
 	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
-		return Message{}, err
+		return Message{}, nil, err
 	}
 	loc, err := s.Locate(ctx, m, id)
 	if err != nil {
-		return Message{}, err
+		return Message{}, nil, err
 	}
 	if loc.entry.Ref.Expired(s.Clock.Millis()) {
-		return Message{}, errUnknownID(id)
+		return Message{}, nil, errUnknownID(id)
 	}
 	var idx *batch.Index
 	if ref := &loc.entry.Ref; ref.Kind == record.RefBatch {
 		if idx, err = s.readIndex(ctx, ref, bodyBytes); err != nil {
-			return Message{}, err
+			return Message{}, nil, err
 		}
 	}
 	msg := s.readMessage(ctx, loc.entry, loc.index, idx, true, bodyBytes)
-	return msg, msg.Err
+	return msg, new(loc.ref()), msg.Err
 }
 
 // readIndex reads the index of a batch. If only the beginnings of bodies are needed, it avoids reading the whole batch.

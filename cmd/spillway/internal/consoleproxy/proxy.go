@@ -81,6 +81,10 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fail(w, forbidden("spillway console accepts only a loopback address or localhost as the host"))
 	case p.page.Matches(r):
 		p.page.ServeHTTP(w, r)
+	case isDownload(r):
+		if err := p.forwardDownload(w, r); err != nil {
+			fail(w, err)
+		}
 	case !isSameOrigin(r):
 		fail(w, forbidden("spillway console accepts requests only from its own page"))
 	case subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte("Bearer "+p.secret)) != 1:

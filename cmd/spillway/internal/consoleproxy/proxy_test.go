@@ -313,3 +313,22 @@ func TestErrorsOfTheEndpoint(t *testing.T) {
 		}
 	}
 }
+
+func TestDownloadsNeedOnlyTheirSignature(t *testing.T) {
+	f := newFixture(t, consoleproxy.Options{Client: client.Options{Token: "operator"}}, func(w http.ResponseWriter, r *http.Request) {
+		http.ServeContent(w, r, "page.html", time.Time{}, strings.NewReader("<b>body</b>"))
+	})
+	const target = "/v1/objects/batches/a1?expires=9&signature=s"
+	w := f.call("GET "+target, "Authorization", "", "Range", "bytes=3-6")
+	if w.Code != http.StatusPartialContent || w.Body.String() != "body" || w.Header().Get("Content-Disposition") != "attachment" {
+		t.Errorf("got %d %q with %v, want the range as an attachment", w.Code, w.Body, w.Header())
+	}
+	if r := f.forwarded()[0]; r.URL.String() != "/stage"+target || r.Header.Get("Authorization") != "" {
+		t.Errorf("forwarded %s with %v, want the same URL without credentials", r.URL, r.Header)
+	}
+	for _, request := range []string{"PUT " + target, "GET /v1/objects/../topics", "GET /v1/objects/%2e%2e/topics"} {
+		if w := f.call(request, "Authorization", ""); w.Code < http.StatusBadRequest || len(f.forwarded()) > 0 {
+			t.Errorf("%s: got %d, want it refused", request, w.Code)
+		}
+	}
+}
