@@ -403,6 +403,10 @@ paths:
       summary: List segments in order of creation.
       parameters:
         - $ref: "#/components/parameters/State"
+        - name: sort
+          in: query
+          description: With `load`, the only page has the open segments, the busiest first.
+          schema: { type: string, enum: [load] }
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Cursor"
       responses:
@@ -578,8 +582,8 @@ paths:
         - name: text
           in: query
           description: |
-            Only messages whose body contains this text in its first MiB, ignoring case. It implies `newest_first`. A page
-            also ends after about 64 MiB of bodies.
+            Only messages whose body contains this text in its first MiB, ignoring case, or whose SQS `MessageId` it is.
+            It implies `newest_first`. A page also ends after about 64 MiB of bodies.
           schema: { type: string, minLength: 1 }
         - name: newest_first
           in: query
@@ -610,6 +614,7 @@ paths:
       description: An upload above 1 MiB comes by reference.
       parameters:
         - $ref: "#/components/parameters/BodyBytes"
+        - $ref: "#/components/parameters/Download"
       responses:
         "200":
           description: Success.
@@ -943,6 +948,7 @@ paths:
       summary: Read one delayed message.
       parameters:
         - $ref: "#/components/parameters/BodyBytes"
+        - $ref: "#/components/parameters/Download"
       responses:
         "200":
           description: Success.
@@ -1597,6 +1603,9 @@ paths:
       description: |
         Messages in flight keep their claims. The topic keeps its messages, and delayed ones are delivered when they are
         due. Repeating the request also skips messages produced in between.
+
+        For the subscription `sqs`, this is SQS's PurgeQueue. If CreateQueue has created the topic and it has no other subscription,
+        its stored and delayed messages are deleted.
       responses:
         "200":
           description: Success.
@@ -2259,6 +2268,14 @@ components:
       schema: { type: string }
     IncludeRedriven: { name: include_redriven, in: query, description: Include messages that were redriven to a single subscription., schema: { type: boolean, default: false } }
     Budget: { name: budget, in: query, description: Maximum number of messages that a search examines in one request., schema: { type: integer, minimum: 1, maximum: 100000, default: 10000 } }
+    Download:
+      name: download
+      in: query
+      description: |
+        Return a `reference` instead of the body, whose URL serves exactly the body as an attachment, and needs no token or header.
+        Unless the body is an upload of its own, the server copies it first. If that takes more than 5 seconds, the error is
+        `unavailable`, and the copy continues. The parameter cannot be combined with `body_bytes`.
+      schema: { type: boolean }
     BodyBytes:
       name: body_bytes
       in: query

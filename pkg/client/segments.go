@@ -22,16 +22,22 @@ type (
 
 // Segments iterates over a topic's segments, including sealed ones, in the order of their creation.
 func (c *Client) Segments(ctx context.Context, topic string) iter.Seq2[*Segment, error] {
-	return c.segments(ctx, topic, "")
+	return c.segments(ctx, topic)
 }
 
 // OpenSegments iterates over the segments of a topic that accept messages.
 func (c *Client) OpenSegments(ctx context.Context, topic string) iter.Seq2[*Segment, error] {
-	return c.segments(ctx, topic, "open")
+	return c.segments(ctx, topic, "state", "open")
 }
 
-func (c *Client) segments(ctx context.Context, topic, state string) iter.Seq2[*Segment, error] {
-	return topicPages(ctx, c, topic, &request{op: "list segments", path: topicPath(topic, "segments"), query: queryOf("state", state)},
+// BusiestSegments iterates over the open segments of a topic in the order of their current load, the highest first. It yields at most
+// queue.MaxPageSize.
+func (c *Client) BusiestSegments(ctx context.Context, topic string) iter.Seq2[*Segment, error] {
+	return c.segments(ctx, topic, "sort", "load", "limit", strconv.Itoa(queue.MaxPageSize))
+}
+
+func (c *Client) segments(ctx context.Context, topic string, query ...string) iter.Seq2[*Segment, error] {
+	return topicPages(ctx, c, topic, &request{op: "list segments", path: topicPath(topic, "segments"), query: queryOf(query...)},
 		func(page *wire.SegmentList) ([]Segment, string) { return page.Segments, page.NextCursor })
 }
 

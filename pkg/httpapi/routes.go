@@ -89,7 +89,7 @@ func Routes() []Route {
 		peekQuery = paged("segment", "offset", "from", "include_delayed", "subscription",
 			"key", "key_base64", "header", "text", "newest_first", "budget", "body_bytes")
 		recordsQuery = []string{"offset", "limit", "wait", "topic_id", "include_redriven", "body_bytes", "history"}
-		messageQuery = []string{"body_bytes"}
+		messageQuery = []string{"body_bytes", "download"}
 		resultQuery  = []string{"topic", "subscription", "wait", "body_bytes"}
 		waitQuery    = []string{"ids", "wait", "waited"}
 		rawQuery     = []string{"key", "key_header", "dedup_id", "dedup_id_header", "delay", "deliver_at", "ttl", "headers"}
@@ -103,7 +103,7 @@ func Routes() []Route {
 		{"GET", topic, leader, nil, clients, "getTopic"},
 		{"PATCH", topic, leader, nil, admins, "updateTopic"},
 		{"DELETE", topic, leader, []string{wire.QueryIfEmpty}, admins, "deleteTopic"},
-		{"GET", topic + "/segments", leader, paged("state"), clients, "listSegments"},
+		{"GET", topic + "/segments", leader, paged("state", "sort"), clients, "listSegments"},
 		{"GET", segment + "/records", consume, recordsQuery, readers, "readRecords"},
 		{"POST", segment + "/split", leader, nil, admins, "splitSegment"},
 		{"POST", topic + "/segments/merge", leader, nil, admins, "mergeSegments"},

@@ -49,6 +49,8 @@ type PendingMessage struct {
 	NextAttempt queue.Millis
 	// Consumer identifies the consumer that holds the message, or whose claim on it has expired.
 	Consumer record.ConsumerHash
+	// Progress is the last that a job's handler has reported. Only ListPending sets it.
+	Progress []byte
 }
 
 // HasConsumer reports whether Consumer is set.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
@@ -76,7 +77,23 @@ func (s *Service) ListPending(ctx context.Context, q PendingQuery) (PendingPage,
 		}
 		page.Messages = append(page.Messages, described...)
 	}
-	return page, nil
+	return page, s.addProgress(ctx, sub, page.Messages, w.now)
+}
+
+// addProgress sets the progress of a job queue's jobs.
+func (s *Service) addProgress(ctx context.Context, sub *record.Subscription, jobs []PendingMessage, now queue.Millis) error {
+	if !sub.JobQueue {
+		return nil
+	}
+	records := cursors.NewJobRecords(sub)
+	for i := range jobs {
+		records.WantProgress(jobs[i].ID)
+	}
+	err := s.Cursors.ReadJobRecords(ctx, records)
+	for i := range jobs {
+		jobs[i].Progress = records.Progress(jobs[i].ID, now)
+	}
+	return err
 }
 
 // describeAll describes messages, and reads the indexes of different refs in parallel. It omits those that no longer

@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/move"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -20,6 +21,8 @@ const (
 	// deadLetterReads limits the queries for pages that RecentDeadLetters makes. The segments share them, but each gets at
 	// least one.
 	deadLetterReads = 32
+	// shareReads is the same for CountDeadLetters.
+	shareReads = 64
 	// A query is meant to return refsPerRead refs. That is one page, unless stack traces make the refs large.
 	refsPerRead     = 32
 	maxPagesPerRead = 4
@@ -33,6 +36,8 @@ type DeadLetter struct {
 	ID      queue.MessageID
 	MovedAt queue.Millis
 	Reason  string
+	// SourceTopic is the name that its topic had.
+	SourceTopic string
 	// Finished is set if the message has expired, or if the dead-letter topic has subscriptions and they have finished
 	// it, as a redrive does.
 	Finished bool
@@ -115,8 +120,9 @@ func (sc *deadLetterScan) collect(v *logview.View, refs []segment.Located) bool 
 		if loc.Offset < v.Head.Next && reason != move.ReasonOperator && sc.isFromSource(headers) {
 			sourceID, _ := headers.Get(queue.HeaderDeadSourceID)
 			source, _ := queue.ParseMessageID(sourceID)
+			topic, _ := headers.Get(queue.HeaderDeadSourceTopic)
 			sc.found = append(sc.found, DeadLetter{
-				ID: queue.MessageID{Segment: v.ID, Offset: loc.Offset}, MovedAt: loc.Ref.VisibleAt(), Reason: reason,
+				ID: queue.MessageID{Segment: v.ID, Offset: loc.Offset}, MovedAt: loc.Ref.VisibleAt(), Reason: reason, SourceTopic: topic,
 				Finished: v.Unavailable(loc.Ref, v.Now), end: loc.End(), source: source,
 			})
 		}
@@ -143,21 +149,77 @@ func (sc *deadLetterScan) isFromSource(headers batch.Headers) bool {
 
 // markFinished sets DeadLetter.Finished.
 func (s *Service) markFinished(ctx context.Context, dead *catalog.Map, letters []DeadLetter) error {
+	unfinished, err := s.unfinishedDeadLetters(ctx, dead)
+	for i := range letters {
+		id := letters[i].ID
+		covers := func(r record.OffsetRange) bool { return max(r.Lo, id.Offset) < min(r.Hi, letters[i].end) }
+		letters[i].Finished = letters[i].Finished || !slices.ContainsFunc(unfinished[id.Segment], covers)
+	}
+	return err
+}
+
+// unfinishedDeadLetters returns the offsets that a subscription of a dead-letter topic has not finished, or all if it has none.
+func (s *Service) unfinishedDeadLetters(ctx context.Context, dead *catalog.Map) (map[queue.SegmentID][]record.OffsetRange, error) {
 	names := slices.Sorted(maps.Keys(dead.Subscriptions))
-	unfinished := make(map[queue.SegmentID][]unfinishedRange)
+	unfinished := make(map[queue.SegmentID][]record.OffsetRange)
+	if len(names) == 0 {
+		for _, seg := range dead.Segments {
+			unfinished[seg.ID] = []record.OffsetRange{{Hi: queue.MaxOffset}}
+		}
+	}
 	for _, name := range names[:min(len(names), deadLetterSubscriptions)] {
 		e, err := s.count(ctx, dead, dead.Subscriptions[name], backlogReads)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		for _, c := range e.segments {
-			unfinished[c.seg.ID] = append(unfinished[c.seg.ID], c.ranges...)
+			unfinished[c.seg.ID] = rangeset.Union(append(unfinished[c.seg.ID], c.unfinishedOffsets()...))
 		}
 	}
-	for i := range letters {
-		id := letters[i].ID
-		covers := func(r unfinishedRange) bool { return max(r.Lo, id.Offset) < min(r.Hi, letters[i].end) }
-		letters[i].Finished = letters[i].Finished || len(names) > 0 && !slices.ContainsFunc(unfinished[id.Segment], covers)
+	return unfinished, nil
+}
+
+// DeadLetterShare counts the unfinished messages of a dead-letter topic that come from one subscription, and those from elsewhere.
+// Partial is set if there are older ones, which were not examined.
+type DeadLetterShare struct {
+	Own, Others uint64
+	Partial     bool
+}
+
+// CountDeadLetters returns the share of a subscription of source in the topic dead. It reads refs, but no bodies.
+func (s *Service) CountDeadLetters(ctx context.Context, source *catalog.Map, subscription string, dead *catalog.Map) (sum DeadLetterShare, _ error) {
+	unfinished, err := s.unfinishedDeadLetters(ctx, dead)
+	if err != nil {
+		return sum, err
 	}
-	return nil
+	scan := deadLetterScan{source: source, subscription: subscription}
+	segments := slices.DeleteFunc(slices.Clone(dead.Segments), func(seg *record.Segment) bool { return len(unfinished[seg.ID]) == 0 })
+	shares, err := parallel.Map(segments, func(seg *record.Segment) (share DeadLetterShare, err error) {
+		visit := func(v *logview.View, refs []segment.Located) bool {
+			return scan.addShare(&share, v, refs, unfinished[seg.ID])
+		}
+		share.Partial, err = WalkRefsBackwards(ctx, s.Views.Log, s.Views.NewView(dead, seg, s.Clock.Millis()), max(1, shareReads/len(segments)), visit)
+		return share, err
+	})
+	for _, share := range shares {
+		sum = DeadLetterShare{sum.Own + share.Own, sum.Others + share.Others, sum.Partial || share.Partial}
+	}
+	return sum, err
+}
+
+// addShare counts the unfinished messages of refs, and reports whether earlier refs may have more.
+func (sc *deadLetterScan) addShare(share *DeadLetterShare, v *logview.View, refs []segment.Located, unfinished []record.OffsetRange) bool {
+	for _, loc := range refs {
+		stored := record.OffsetRange{Lo: max(loc.Offset, v.Start), Hi: min(loc.End(), v.Head.Next)}
+		if stored.Lo >= stored.Hi || v.Unavailable(loc.Ref, v.Now) {
+			continue
+		}
+		n := uint64(rangeset.Len(rangeset.Intersect(unfinished, []record.OffsetRange{stored})))
+		if sc.isFromSource(loc.Ref.Headers) {
+			share.Own += n
+		} else {
+			share.Others += n
+		}
+	}
+	return len(refs) == 0 || refs[0].Offset > unfinished[0].Lo
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -37,6 +38,43 @@ func (s *Service) ReadJobQueue(ctx context.Context, name string) (q JobQueue, er
 	}
 	q.Workers, err = s.withCurrentNames(ctx, q.Map, stored)
 	return q, err
+}
+
+// JobQueueOf returns the job queue whose jobs are in a topic that was already read. Its Workers has the stored names of the companions.
+func JobQueueOf(m *catalog.Map) (_ JobQueue, ok bool) {
+	q := JobQueue{Map: m, Mark: catalog.JobQueueMarkOf(m.Topic), Workers: m.Subscriptions[wire.JobQueueSubscription]}
+	return q, q.Mark.Part == catalog.PartJobs
+}
+
+// JobQueuePartOf returns the job queue to which a topic belongs, or nil if there is none that the caller may see. A companion must
+// still have the queue's name with its suffix.
+func (s *Service) JobQueuePartOf(ctx context.Context, m *catalog.Map) (*wire.JobQueuePart, error) {
+	mark := catalog.JobQueueMarkOf(m.Topic)
+	if mark.Part == catalog.PartJobs {
+		return &wire.JobQueuePart{Name: cmp.Or(m.Via, m.Name), Part: string(mark.Part), Backfill: mark.Backfill}, nil
+	}
+	name, part := OwnerName(m.Name)
+	if mark.ID == "" || name == "" || !catalog.ScopeOf(ctx).Covers(name) {
+		return nil, nil
+	}
+	owner, err := s.catalog.Open(ctx, name)
+	switch {
+	case queue.Is(err, queue.KindNotFound):
+		return nil, nil
+	case err != nil || !catalog.JobQueueMarkOf(owner.Topic).Owns(mark):
+		return nil, err
+	}
+	return &wire.JobQueuePart{Name: name, Part: string(part), Backfill: mark.Backfill}, nil
+}
+
+// OwnerName returns the name of the job queue that would have a companion with this name, or "" if none could.
+func OwnerName(companion string) (name string, part catalog.JobQueuePart) {
+	for _, c := range Companions() {
+		if name, ok := strings.CutSuffix(companion, c.Suffix); ok {
+			return name, c.Part
+		}
+	}
+	return "", ""
 }
 
 func notJobQueue(name, what string) error {

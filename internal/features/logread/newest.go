@@ -176,7 +176,7 @@ func (p *newestPage) compareText(ctx context.Context, candidates []candidate) (f
 	text := bytes.ToLower([]byte(p.q.Text))
 	for _, c := range candidates[:n] {
 		d, readable := bodies[c.id()]
-		found = append(found, readable && bytes.Contains(bytes.ToLower(d.Prefixes[0].Data), text))
+		found = append(found, readable && (bytes.Contains(bytes.ToLower(d.Prefixes[0].Data), text) || hasSQSMessageID(&d, text)))
 	}
 	return found, err
 }

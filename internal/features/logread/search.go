@@ -35,7 +35,7 @@ type Search struct {
 	Key []byte
 	// Header is a header's name, a colon and its value. Both may contain colons themselves.
 	Header string
-	// Text must occur in the first wire.MaxBodyBytes of the body, ignoring case. It implies NewestFirst.
+	// Text must occur in the first wire.MaxBodyBytes of the body, ignoring case, or be the SQS MessageId. It implies NewestFirst.
 	Text string
 	// NewestFirst reads the segments backwards, and merges them by the time at which their messages became visible.
 	NewestFirst bool

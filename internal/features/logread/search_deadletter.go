@@ -36,11 +36,15 @@ func (s *Service) DeadLetterHasText(ctx context.Context, msg logview.Run, key []
 	// The body is dropped at once, whereas reserved memory would be held until the response has been sent.
 	bodies, err := s.fetchCandidates(logview.WithReserve(ctx, nil), []candidate{{Run: msg}}, bodyForm{prefix: new(wire.MaxBodyBytes)})
 	d, readable := bodies[id]
-	return readable && (contains(d.Prefixes[0].Data) || sqsid.Resembles(text) && bytes.Equal(lower, sqsMessageID(&d))), err
+	return readable && (contains(d.Prefixes[0].Data) || hasSQSMessageID(&d, lower)), err
 }
 
-// sqsMessageID returns the SQS MessageId of a delivery's only message, or nil if its index is damaged.
-func sqsMessageID(d *logview.Delivery) (id []byte) {
+// hasSQSMessageID reports whether text, which is in lower case, is the SQS MessageId of a delivery's only message.
+func hasSQSMessageID(d *logview.Delivery, text []byte) bool {
+	if !sqsid.Resembles(string(text)) {
+		return false
+	}
+	var id []byte
 	// The delivery has an index but no whole bodies, like one by reference.
 	frame := framing.FromDelivery(d)
 	frame.Payload = d.Index
@@ -52,7 +56,7 @@ func sqsMessageID(d *logview.Delivery) (id []byte) {
 			id = sqsid.Append(nil, m.ID, m.Created, mark, source)
 		}
 	}
-	return id
+	return bytes.Equal(id, text)
 }
 
 // requireDeadLetterText restricts the search to the messages that DeadLetterHasText accepts.

@@ -1,8 +1,10 @@
 package scale
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,6 +54,8 @@ type Page struct {
 	Limit int
 	// State selects only open or only sealed segments; the zero value selects both.
 	State SegmentState
+	// BusiestFirst selects the open segments in the order of their current load. There is only one page.
+	BusiestFirst bool
 }
 
 // SegmentState says whether a segment accepts messages.
@@ -87,6 +91,10 @@ func (s *Service) SegmentsPage(ctx context.Context, topic string, p Page) (View,
 		return View{}, err
 	}
 	v := View{Topic: m.Name, Epoch: m.Topic.Epoch, Policy: s.Catalog.Policy(m)}
+	limit := p.Limit
+	if p.BusiestFirst {
+		p = Page{State: SegmentOpen, BusiestFirst: true}
+	}
 	var selected []*record.Segment
 	if selected, v.Next, err = p.selectFrom(ctx, m); err != nil {
 		return View{}, err
@@ -112,7 +120,24 @@ func (s *Service) SegmentsPage(ctx context.Context, topic string, p Page) (View,
 		}
 		v.Segments[i] = view
 	}
+	if p.BusiestFirst {
+		v.keepBusiest(cmp.Or(limit, len(selected)))
+	}
 	return v, nil
+}
+
+// keepBusiest sorts the segments by their load, and keeps the first n. A segment that the leader does not measure counts with its mean.
+func (v *View) keepBusiest(n int) {
+	load := func(seg *SegmentView) float64 {
+		if seg.Measured {
+			return v.Policy.Score(seg.Last)
+		}
+		return v.Policy.Score(seg.Mean)
+	}
+	slices.SortFunc(v.Segments, func(a, b SegmentView) int {
+		return cmp.Or(cmp.Compare(load(&b), load(&a)), cmp.Compare(a.Range.Lo, b.Range.Lo))
+	})
+	v.Segments = v.Segments[:min(n, len(v.Segments))]
 }
 
 // Hot returns how many of a topic's segments the leader last found overloaded by a single slot. It costs one query.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/pattern"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -30,18 +29,46 @@ type DeadLettered struct {
 	// Recent counts those within the longest window of a trend, and FirstRecent is when the first of them was moved.
 	Recent      uint64
 	FirstRecent queue.Millis
-	// Unfinished is set if some of them can still be redriven.
-	Unfinished bool
 	// First and Last are when they were moved.
+	First, Last queue.Millis
+	// Unfinished is set if some of them can still be redriven. Reported describes those, or else all.
+	Unfinished bool
+	Reported   DeadLetterGroup
+}
+
+// DeadLetterGroup describes some dead letters.
+type DeadLetterGroup struct {
+	Messages    uint64
 	First, Last queue.Millis
 	// Reason is the most common pattern of their reasons, which not every caller may see.
 	Reason string
+	// sourceTopic is the name of their topic in their headers, or "" if a rename has made those differ.
+	sourceTopic string
+}
+
+func groupOf(letters []backlog.DeadLetter) (g DeadLetterGroup) {
+	byReason := make(map[string]int)
+	for _, letter := range letters {
+		if g.Messages == 0 {
+			g.sourceTopic = letter.SourceTopic
+		} else if g.sourceTopic != letter.SourceTopic {
+			g.sourceTopic = ""
+		}
+		g.Messages++
+		g.First, g.Last = queue.Earlier(g.First, letter.MovedAt), max(g.Last, letter.MovedAt)
+		reason := pattern.Of(letter.Reason)
+		byReason[reason]++
+		if byReason[reason] > byReason[g.Reason] {
+			g.Reason = reason
+		}
+	}
+	return g
 }
 
 // findDeadLetters sets f.DeadLettered, and returns the dead letters that it counts. It reads the dead-letter topic, so it finds the moves
 // of all processes.
 func (s *Service) findDeadLetters(ctx context.Context, m *catalog.Map, f *Facts, dismissed queue.Millis) ([]backlog.DeadLetter, error) {
-	if !f.Subscription.DeadLetters() || f.DeadLetterBlock != "" {
+	if !f.Subscription.DeadLetters() || f.DeadLetterBlock != "" || f.jobQueue != nil && f.jobQueue.Retried {
 		return nil, nil
 	}
 	dead, err := s.Catalog.DeadLetterTopic(ctx, m, f.Subscription)
@@ -56,7 +83,6 @@ func (s *Service) findDeadLetters(ctx context.Context, m *catalog.Map, f *Facts,
 	letters = slices.DeleteFunc(letters, func(l backlog.DeadLetter) bool { return l.Finished && f.Now.Sub(l.MovedAt) >= reportFinishedFor })
 	sum := DeadLettered{Partial: partial, First: f.Now, FirstRecent: f.Now}
 	window := diagnosis{Facts: f}.trendWindow()
-	byReason, most := make(map[string]int), 0
 	for _, letter := range letters {
 		sum.Messages++
 		if f.Now.Sub(letter.MovedAt) < f.Flow.Window {
@@ -72,14 +98,14 @@ func (s *Service) findDeadLetters(ctx context.Context, m *catalog.Map, f *Facts,
 		if since := f.Success.NoneSince; since != 0 && letter.MovedAt > since {
 			sum.SinceSuccess++
 		}
-		sum.Unfinished = sum.Unfinished || !letter.Finished
 		sum.First, sum.Last = min(sum.First, letter.MovedAt), max(sum.Last, letter.MovedAt)
-		reason := pattern.Of(letter.Reason)
-		byReason[reason]++
-		if n := byReason[reason]; n > most {
-			sum.Reason, most = reason, n
-		}
 	}
+	reported := slices.DeleteFunc(slices.Clone(letters), func(l backlog.DeadLetter) bool { return l.Finished })
+	sum.Unfinished = len(reported) > 0
+	if !sum.Unfinished {
+		reported = letters
+	}
+	sum.Reported = groupOf(reported)
 	if sum.Messages > 0 {
 		f.DeadLettered = sum
 		f.DeadLetterName = dead.Name
@@ -130,31 +156,46 @@ func (d diagnosis) deadLettersInTopic() *wire.Problem {
 	if !d.scope.Covers(d.DeadLetterName) {
 		return p
 	}
-	amount := count(dead.Messages, "message")
+	amount := count(dead.Reported.Messages, "message")
 	if dead.Partial {
 		amount = "At least " + amount
 	} else {
-		p.Since = wire.Time(dead.First)
+		p.Since = wire.Time(dead.Reported.First)
 	}
-	p.Messages = dead.Messages
-	p.Cause = fmt.Sprintf("%s failed and moved to the dead-letter topic, most recently %s ago.", amount, FormatDuration(d.Now.Sub(dead.Last)))
+	p.Messages = dead.Reported.Messages
+	p.Cause = fmt.Sprintf("%s failed and moved to the dead-letter topic, most recently %s ago.", amount, FormatDuration(d.Now.Sub(dead.Reported.Last)))
 	if dead.Unfinished {
 		p.Action = fmt.Sprintf("Fix the cause of the failures. %s, discard them, or dismiss this problem.", d.retryAdvice())
-		p.Command = commandLine("dead-letters", []string{d.DeadLetterName}, "--by-pattern")
+		p.Command = d.deadLetterCommand("dead-letters", "--by-pattern")
 	}
 	return p
 }
 
+// deadLetterCommand returns a command line that selects this subscription's dead letters, because others may share their topic.
+func (d diagnosis) deadLetterCommand(name string, flags ...string) string {
+	flags = append([]string{"--source-subscription", d.Subscription.Name}, flags...)
+	if d.DeadLettered.Reported.sourceTopic == d.topic { // a former name, or that behind a link, may be another tenant's
+		flags = append([]string{"--source-topic", d.topic}, flags...)
+	}
+	return commandLine(name, []string{d.DeadLetterName}, flags...)
+}
+
 // retryAdvice says how to have the dead letters processed again. It names the dead-letter topic, and is the start of a sentence.
 func (d diagnosis) retryAdvice() string {
-	dead := []string{d.DeadLetterName}
 	switch {
+	case d.jobQueue != nil && d.jobQueue.Backfill:
+		when, flags := "Then", []string{"--exec", "COMMAND"}
+		if d.Subscription.AwaitsAnnouncement() {
+			when = "When the backfill has ended,"
+		}
+		if d.Trigger != nil { // a retry inherits it, or says what it needs
+			flags = nil
+		}
+		return fmt.Sprintf("%s run them as a new backfill with %q", when, commandLine("backfill retry", []string{d.topic}, flags...))
 	case !d.Topic.SealedOrFenced():
-		return fmt.Sprintf("Then redrive the dead letters with %q", commandLine("redrive", dead))
-	case d.Topic.State == record.TopicSealed && d.Topic.Config.Attributes[topics.OriginAttribute] == topics.OriginBackfill:
-		return fmt.Sprintf("%s Run them as a new backfill with %q", d.cannotRedrive(), commandLine("backfill retry", []string{d.topic}))
+		return fmt.Sprintf("Then redrive the dead letters with %q", d.deadLetterCommand("redrive"))
 	}
-	return fmt.Sprintf("%s Create another topic and move them there with %q", d.cannotRedrive(), commandLine("redrive", dead, "--to", "NEW_TOPIC"))
+	return fmt.Sprintf("%s Create another topic and move them there with %q", d.cannotRedrive(), d.deadLetterCommand("redrive", "--to", "NEW_TOPIC"))
 }
 
 // cannotRedrive is a sentence about a topic that is sealed or fenced.

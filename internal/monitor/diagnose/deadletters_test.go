@@ -73,22 +73,19 @@ func TestNoRedriveIsAdvisedForDeadLettersThatAreGone(t *testing.T) {
 }
 
 func TestAdviceForDeadLettersThatCannotReturn(t *testing.T) {
-	const toNewTopic = `"spillway redrive dead --to NEW_TOPIC"`
+	const toNewTopic = `"spillway redrive dead --source-topic orders --source-subscription worker --to NEW_TOPIC"`
 	for name, tc := range map[string]struct {
-		origin string
 		sealed bool
 		fence  string
 		want   string
 	}{
-		"open backfill":   {origin: topics.OriginBackfill, want: `"spillway redrive dead"`},
-		"sealed backfill": {origin: topics.OriginBackfill, sealed: true, want: `"spillway backfill retry orders"`},
-		"sealed":          {sealed: true, want: toNewTopic},
-		"fenced":          {fence: "writer", want: toNewTopic},
+		"open":   {want: `"spillway redrive dead --source-topic orders --source-subscription worker"`},
+		"sealed": {sealed: true, want: toNewTopic},
+		"fenced": {fence: "writer", want: toNewTopic},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withDeadLetters(t, 1, "", func(f *fixture) {
 				ctx := f.T.Context()
-				f.Must(f.Topics.Update(ctx, "orders", wire.TopicPatch{Attributes: map[string]*string{topics.OriginAttribute: &tc.origin}}))
 				f.Must(f.Topics.Fence(ctx, "orders", tc.fence, nil))
 				if tc.sealed {
 					f.Must(f.Topics.MarkSealed(ctx, "orders", false))

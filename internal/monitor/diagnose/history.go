@@ -37,6 +37,7 @@ type history struct {
 	Success              Success            `json:"success,omitzero"`
 	Redelivery           backlog.Redelivery `json:"redelivery,omitzero"`
 	JobWait              JobWait            `json:"job_wait,omitzero"`
+	Pace                 paceHistory        `json:"pace,omitzero"`
 	// Samples has a few samples of a subscription with a backlog, newest first.
 	Samples []backlog.Sample `json:"samples,omitempty"`
 	// SkippedExpired has record.SkippedExpiry.Messages at the time of each sample, unless it was 0.
@@ -66,6 +67,10 @@ func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
 		h.Samples = h.Samples[:len(h.Samples)-1] // a shorter trend is better than none
 		return h.storeIn(a)
 	}
+	if len(encoded) > maxHistoryBytes && len(h.Pace.Checkpoints) > 1 {
+		h.Pace.Checkpoints = h.Pace.Checkpoints[:len(h.Pace.Checkpoints)-1]
+		return h.storeIn(a)
+	}
 	return a.With(record.SubscriptionHistoryTag, string(encoded))
 }
 
@@ -77,7 +82,8 @@ func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h
 	sampleDue := d.needsSamples() && (len(h.Samples) == 0 || f.Now.Sub(h.Samples[0].At) >= historyInterval)
 	lossDue := f.Loss.isDue(h.Loss, f.Now) || f.TriggerLoss.isDue(h.TriggerLoss, f.Now) || f.TriggerDeadLetters.isDue(h.TriggerDeadLetters, f.Now)
 	redeliveryDue := f.redelivery.Claim != "" && f.redelivery != h.Redelivery && f.Now.Sub(h.Redelivery.Since).Abs() >= historyInterval
-	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !redeliveryDue && !jobWaitDue {
+	pace, paceDue := d.nextPace(h.Pace, current)
+	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !redeliveryDue && !jobWaitDue && !paceDue {
 		return
 	}
 	ctx, cancel := context.WithTimeout(audit.Exempt(ctx), historyTimeout)
@@ -87,6 +93,7 @@ func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h
 	h.TriggerDeadLetters = f.TriggerDeadLetters
 	h.Redelivery = f.redelivery
 	h.JobWait = d.nextJobWait()
+	h.Pace = pace
 	if sampleDue {
 		h.Success.NoneSince = f.Success.NoneSince
 		h.Samples = withSample(h.Samples, current, d.trendWindow())

@@ -181,8 +181,11 @@ func TestDeadLettersOnTheirSource(t *testing.T) {
 		f.Must(f.Topics.Rename(f.T.Context(), "orders", "renamed", false))
 		f.topic = "renamed"
 		report := f.want("warning dead_letters 5")
-		if got := report.DeadLettered.Reason; !strings.HasPrefix(got, "Timeout: order") {
+		if got := report.DeadLettered.Reported.Reason; !strings.HasPrefix(got, "Timeout: order") {
 			t.Errorf("got the most common reason %q, want the timeout", got)
+		}
+		if got := report.Problems[0].Command; got != "spillway dead-letters dead --source-subscription worker --by-pattern" {
+			t.Errorf("got the command %q, want one that also finds the dead letters with the topic's former name", got)
 		}
 		if p := diagnose.Problems(&report.Facts, f.topic, record.NewScope([]string{f.topic}))[0]; p.Command != "" || p.Messages != 0 {
 			t.Errorf("got %+v, want nothing about a dead-letter topic outside the scope", p)
@@ -194,7 +197,7 @@ func TestDeadLettersOnTheirSource(t *testing.T) {
 		f.Subscribe("dead", "worker", topics.SubscriptionConfig{})
 		f.Must(f.Backlog.Purge(f.T.Context(), "dead", "worker"))
 		failAll(f, "declined")
-		f.want("warning dead_letters 2")
+		f.want("warning dead_letters 1") // the purged one does not remain
 		f.Advance(5 * time.Minute)
 		f.want("warning dead_letters 1")
 		f.Advance(24 * time.Hour)

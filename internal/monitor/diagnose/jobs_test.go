@@ -373,7 +373,7 @@ func TestFirstJobThatTimesOut(t *testing.T) {
 	setup{sub: deadAfter(1)}.runJobs(t, 10, checkInterval, func(j *jobs) {
 		j.sendMany(1)
 		j.work(checkInterval, nil)
-		if got := j.want("warning jobs_timing_out 1", "warning dead_letters 1").DeadLettered.Reason; got != "job_timeout" {
+		if got := j.want("warning jobs_timing_out 1", "warning dead_letters 1").DeadLettered.Reported.Reason; got != "job_timeout" {
 			t.Errorf("got a dead letter with the reason %q", got)
 		}
 		j.Must(j.Diagnose.Dismiss(j.T.Context(), "orders", "worker", "dead_letters"))

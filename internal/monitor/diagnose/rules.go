@@ -46,7 +46,7 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 	var problems []wire.Problem
 	for _, p := range []*wire.Problem{
 		d.paused(), d.unconfirmed(), d.unreadable(), d.wrongClock(), combine(d.deadLetterQueueUnusable(), d.deadLetterUnusable()),
-		d.resultTopicUnusable(), d.completionTopicUnusable(),
+		d.resultTopicUnusable(), d.completionTopicUnusable(), d.backfillInterrupted(),
 		cmp.Or(d.destinationUnusable(), d.triggerFailing()), cmp.Or(d.jobsNotStarting(), d.jobsTimingOut()), d.jobInterrupted(), d.noConsumer(), d.stalledConsumer(),
 		d.silentConsumer(), d.keyBlocked(), cmp.Or(d.keyHeld(), d.messageHeld()), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.rateLimited(),
 		d.fallingBehind(), d.backlogFull(), d.retention(), d.retentionHeld(), d.dropped(), d.cursorAhead(),

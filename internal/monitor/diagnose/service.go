@@ -6,8 +6,8 @@
 // the dead-letter topic's newest refs and of the topics to which its trigger appends. Keys and the names of consumers are read
 // only once a problem is suspected.
 //
-// No state is kept in memory, so all processes agree. While a subscription has an old backlog or loses messages, a diagnosis
-// stores a short history in its record about once a minute (history.go).
+// No state is kept in memory, so all processes agree. While a subscription has an old backlog, works on jobs or loses messages,
+// a diagnosis stores a short history in its record about once a minute (history.go).
 //
 // The package does not decide who may see keys and failure reasons.
 package diagnose
@@ -98,8 +98,13 @@ type Facts struct {
 	jobWait         JobWait
 	// expiredBeforeTrend is how many expired messages claims had skipped when the window of Trend began.
 	expiredBeforeTrend uint64
-	// finishedEver counts the offsets that the subscription has finished or skipped.
-	finishedEver uint64
+	// finishedEver counts the offsets that the subscription has finished or skipped, and unfinishedOffsets the others.
+	finishedEver, unfinishedOffsets uint64
+	// checkpoints are those of the history from which Pace measures.
+	checkpoints []checkpoint
+	// jobQueue is nil unless the subscription has the workers of a job queue. Retry is the backfill that retries its failures, if any.
+	jobQueue *wire.JobQueueSummary
+	Retry    queue.TopicID
 	// redelivery is the claim whose duration the history measures.
 	redelivery backlog.Redelivery
 	// Loss, Flow and Trend compare the subscription with its history: Flow covers about a minute, and Trend up to
@@ -153,6 +158,9 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 	if err := s.checkResultTopics(ctx, m, &f); err != nil {
 		return Report{}, err
 	}
+	if err := s.readJobQueue(ctx, m, &f); err != nil && !queue.Is(err, queue.KindCorrupt) {
+		return Report{}, err
+	}
 	if f.DamagedRecords, err = s.damagedRecords(ctx, m, &f, e.Damaged); err != nil {
 		return Report{}, err
 	}
@@ -165,7 +173,8 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 	f.Flow, earlier = flowSince(h.Samples, current, minRateWindow)
 	f.Success = h.Success.assumingNone(earlier)
 	f.Trend, trendStart = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
-	f.finishedEver = excess(current.Appended, current.Unfinished)
+	f.finishedEver, f.unfinishedOffsets = excess(current.Appended, current.Unfinished), current.Unfinished
+	f.checkpoints = diagnosis{Facts: &f}.usableCheckpoints(e, h.Pace)
 	f.expiredBeforeTrend = h.SkippedExpired[trendStart.At]
 	f.Loss, f.expiryDismissed = h.Loss.advance(&f), h.ExpiryDismissed
 	if f.Trigger != nil {

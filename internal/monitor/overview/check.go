@@ -3,7 +3,6 @@ package overview
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"sync"
 
@@ -69,18 +68,12 @@ func (r *checker) checkTopic(
 	if err == nil && len(st.Subscriptions) == 0 {
 		retained, err = r.Diagnose.Backlog.CountRetained(ctx, &st)
 	}
-	if err == nil {
-		err = r.discoverGroups(ctx, &st, &t)
-	}
 	var groups []diagnose.ReaderGroupFacts
-	if err == nil {
-		groups, err = r.Diagnose.Groups(ctx, st.Map)
-	}
 	var problems []topicProblem
-	if err == nil {
-		problems, err = r.checkOwnProblems(ctx, st.Map, groups)
+	if err == nil && !t.isLink() {
+		groups, problems, err = r.checkGroupsAndSchedules(ctx, &st, &t)
 	}
-	if queue.CodeOf(err) == queue.CodeTopicNotFound || err == nil && (st.ID() != t.ID || st.Via != "") {
+	if queue.CodeOf(err) == queue.CodeTopicNotFound || err == nil && !t.isAt(st.Map) {
 		return nil, true
 	}
 	if t.Name != shown.listedName {
@@ -113,10 +106,13 @@ func (r *checker) checkTopic(
 		t.changedAt = now
 	}
 	t.problems, t.Groups = problems, groups
-	t.notices = diagnose.Notices(st.Topic, st.Subscriptions[record.SQSSubscription])
+	if !t.isLink() {
+		t.notices = diagnose.Notices(st.Topic, st.Subscriptions[record.SQSSubscription])
+	}
 	t.SNS = st.Topic.Config.SNS != nil
+	t.jobQueueID = catalog.JobQueueMarkOf(st.Topic).ID
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))
-	t.Subscriptions, t.SubscriptionCount = currentSubscriptions(&t, st.Map, shown.quota), len(st.Subscriptions)
+	t.Subscriptions, t.SubscriptionCount = currentSubscriptions(&t, st.Map, shown.quota)
 	t.hasDamagedSubscriptions = len(st.DamagedSubscriptions) > 0
 
 	var due []int
@@ -137,9 +133,22 @@ func (r *checker) checkTopic(
 		}
 	}
 	t.quiet = !t.needsAttention() && (t.SubscriptionCount == 0 && !t.hasDamagedSubscriptions || t.allFinished())
-	t.confirmable = t.quiet && r.isConfirmable(ctx, &t, &st)
+	t.confirmable = t.quiet && !t.isLink() && r.isConfirmable(ctx, &t, &st)
 	c.store(shown.entry, &t)
 	return &st, false
+}
+
+// checkGroupsAndSchedules returns a topic's reader groups, and the problems that no subscription reports.
+func (r *checker) checkGroupsAndSchedules(ctx context.Context, st *topics.Status, t *Topic) ([]diagnose.ReaderGroupFacts, []topicProblem, error) {
+	if err := r.discoverGroups(ctx, st, t); err != nil {
+		return nil, nil, err
+	}
+	groups, err := r.Diagnose.Groups(ctx, st.Map)
+	if err != nil {
+		return nil, nil, err
+	}
+	problems, err := r.checkOwnProblems(ctx, st.Map, groups)
+	return groups, problems, err
 }
 
 // store replaces an entry's values, unless they come from a later check.
@@ -169,10 +178,10 @@ func withoutProblems(subs []*Subscription) []*Subscription {
 	return out
 }
 
-// currentSubscriptions returns the first subscriptions of m, with the values that t has for them. It keeps those beyond
-// the limit that another view has read.
-func currentSubscriptions(t *Topic, m *catalog.Map, limit int) []*Subscription {
-	names := slices.Sorted(maps.Keys(m.Subscriptions))
+// currentSubscriptions returns the first subscriptions of m, with the values that t has for them, and the number of all. It keeps
+// those beyond the limit that another view has read.
+func currentSubscriptions(t *Topic, m *catalog.Map, limit int) (_ []*Subscription, count int) {
+	names := t.subscriptionNames(m)
 	out := make([]*Subscription, min(len(names), max(limit, len(t.Subscriptions))))
 	for i := range out {
 		created := m.Subscriptions[names[i]].Created
@@ -181,7 +190,7 @@ func currentSubscriptions(t *Topic, m *catalog.Map, limit int) []*Subscription {
 			out[i] = &Subscription{Name: names[i], Created: created}
 		}
 	}
-	return out
+	return out, len(names)
 }
 
 // checkSubscription returns s with new values. attempt is that of its topic, from which its settings come.
@@ -192,7 +201,8 @@ func (r *checker) checkSubscription(ctx context.Context, m *catalog.Map, s Subsc
 		s.subscriber = new(sub.Trigger.SNS)
 		s.subscriber.FilterPolicy, s.subscriber.RedrivePolicy, s.subscriber.DeliveryPolicy = "", "", ""
 	}
-	report, err := r.Diagnose.Subscription(ctx, m, sub, m.Name)
+	name := cmp.Or(m.Via, m.Name)
+	report, err := r.Diagnose.Subscription(ctx, m, sub, name)
 	s.Check = r.conclude(ctx, attempt, s.Check, err)
 	if err != nil {
 		return &s
@@ -204,6 +214,7 @@ func (r *checker) checkSubscription(ctx context.Context, m *catalog.Map, s Subsc
 	s.deadLetterID, s.deadLetterName = sub.DeadLetterID, sub.DeadLetterTopic
 	s.dependsOn = dependenciesOf(&report.Facts)
 	s.oldestClaimable = report.OldestClaimable
+	s.jobQueue, s.timeLeft = report.JobQueue(), report.Pace().TimeLeft
 	s.lost = report.HasRecentLoss()
 	s.dormant = (!s.drained || len(report.Problems) > 0) && isDormant(&report)
 	s.Trigger = nil
@@ -212,7 +223,7 @@ func (r *checker) checkSubscription(ctx context.Context, m *catalog.Map, s Subsc
 	}
 	s.Problems, s.redacted = report.Problems, nil
 	if report.DeadLetterName != "" {
-		s.redacted = &redactedProblems{report.DeadLetterName, diagnose.Problems(&report.Facts, m.Name, record.NoTopics)}
+		s.redacted = &redactedProblems{report.DeadLetterName, diagnose.Problems(&report.Facts, name, record.NoTopics)}
 	}
 	if b := (baseline{sub.ID, m.Topic.Start, st.Dropped, st.UpperBound, report.DamagedSegments}); !b.equal(s.baseline) {
 		s.baseline, s.Finished = b, Rate{}
@@ -221,12 +232,16 @@ func (r *checker) checkSubscription(ctx context.Context, m *catalog.Map, s Subsc
 	return &s
 }
 
-// dependenciesOf returns the topics to which a subscription appends, and activity.Links if it reaches one through a link.
+// dependenciesOf returns the topics to which a subscription appends, activity.Links if it reaches one through a link, and a
+// backfill's retry.
 func dependenciesOf(f *diagnose.Facts) (subjects []queue.TopicID) {
 	for _, role := range record.ReferenceRoles() {
 		if id := f.Subscription.Reference(role).ID; id != "" {
 			subjects = append(subjects, id)
 		}
+	}
+	if f.Retry != "" {
+		subjects = append(subjects, f.Retry)
 	}
 	for _, m := range [...]*catalog.Map{f.Destination.Topic, f.DeadLetterQueue.Topic} {
 		if m != nil {

@@ -54,14 +54,13 @@ func (f *filter) cursorPrefix(r row) string {
 }
 
 // arrange takes rows that are ordered by harm, and returns those of the requested severity in the requested order.
-func (f *filter) arrange(rows []row, shown []shownTopic) []row {
+func (f *filter) arrange(rows []row, index topicIndex) []row {
 	rows = slices.DeleteFunc(rows, func(r row) bool {
 		return f.severity == filterProblems && !r.key.rank.hasProblem() || f.severity == filterErrors && r.key.rank > lastErrorRank
 	})
 	if f.order == sortByHarm {
 		return rows
 	}
-	index := indexTopics(shown)
 	for i, r := range rows {
 		rows[i].value = sortValue(f.order, r, index)
 		rows[i].key = sortKey{topic: r.key.topic, subscription: r.key.subscription} // only names break ties
@@ -102,10 +101,8 @@ func sortValue(order string, r row, index topicIndex) int64 {
 			return -s.ReadAt.Add(-s.OldestAge).Unix()
 		}
 	case "dead_letters":
-		if dead := index.deadLetterTopic(s); dead != nil {
-			if n, ok := dead.unfinished(); ok {
-				return int64(n)
-			}
+		if n, _, ok := index.deadLetters(r); ok {
+			return int64(n)
 		}
 	}
 	return noValue

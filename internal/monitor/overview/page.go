@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/redrive"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -46,7 +48,7 @@ func (c *Cache) Page(ctx context.Context, q Query) (*wire.Overview, error) {
 		c.refreshForPage(v, f)
 	}
 	c.mu.Lock()
-	shown, listed, more, listErr := v.snapshot(nil), v.listedSequence != 0, v.more, v.listErr
+	shown, shares, listed, more, listErr := v.snapshot(nil), v.shares, v.listedSequence != 0, v.more, v.listErr
 	c.mu.Unlock()
 	if !listed {
 		if listErr == nil {
@@ -56,11 +58,11 @@ func (c *Cache) Page(ctx context.Context, q Query) (*wire.Overview, error) {
 	}
 
 	now := c.clock()
-	rows, totals := f.apply(shown, now)
+	index := indexTopics(shown, shares)
+	rows, totals := f.apply(shown, index, now)
 	page, next := f.page(rows)
 	totals.MoreTopics = more
 	out := &wire.Overview{Rows: make([]wire.OverviewRow, len(page)), NextCursor: next, Totals: totals}
-	index := indexTopics(shown)
 	for i, r := range page {
 		out.Rows[i] = r.render(now, q.Scope, index)
 		out.Rows[i].SNS = q.Subscriber.of(r.topic, r.subscription)
@@ -109,9 +111,11 @@ func (c *Cache) refreshForPage(v *view, f *filter) {
 	onPage := r.rowsOnPage(f)
 	r.confirm(ctx, onPage, 0)
 	r.run(ctx, share(1.0/2), func(t *shownTopic, s *Subscription) bool { return r.needsCheck(t) && onPage(t, s) })
+	r.countShares(ctx, share(1.0/2), onPage)
 	r.run(ctx, share(1), uncheckedRows)
 	r.confirm(ctx, allRows, v.confirmInterval())
 	r.run(ctx, share(3.0/4), r.paced(allRows)) // the rest is for a change that comes before the budget has refilled
+	r.countShares(ctx, share(1), allRows)
 	r.finishLater()
 
 	c.mu.Lock()
@@ -121,12 +125,9 @@ func (c *Cache) refreshForPage(v *view, f *filter) {
 
 // rowsOnPage selects the rows of the requested page, and the dead-letter topics whose counts they show.
 func (r *refresh) rowsOnPage(f *filter) selector {
-	rows, _ := f.apply(r.snapshot(), r.startedAt)
+	shown := r.snapshot()
+	rows, _ := f.apply(shown, indexTopics(shown, r.view.shares), r.startedAt)
 	page, _ := f.page(rows)
-	type rowID struct {
-		topic        queue.TopicID
-		subscription string
-	}
 	onPage, deadLetterTopics := make(map[rowID]bool), make(map[queue.TopicID]bool)
 	for _, row := range page {
 		onPage[rowID{row.topic.ID, row.key.subscription}] = true
@@ -170,6 +171,31 @@ func (f *filter) finds(t *shownTopic, s *Subscription) bool {
 	return in(t.listedName) || in(nameOf(s)) || subscriber != nil && in(subscriber.Protocol+":"+subscriber.Endpoint)
 }
 
+// omits reports whether a row that matches would only add noise.
+func (f *filter) omits(t *shownTopic, s *Subscription, index topicIndex) bool {
+	return s == nil && t.isLink() && t.Err == nil || f.standsInJobQueue(t, s, index)
+}
+
+// standsInJobQueue reports whether a row of a job queue's companion is left out, because the queue's own row is selected and says all
+// that it would. That covers the subscription which a retry or a discard creates, and its reminder of the dead letters.
+func (f *filter) standsInJobQueue(t *shownTopic, s *Subscription, index topicIndex) bool {
+	if t.jobQueueID == "" || t.checkOf(s).Err != nil {
+		return false
+	}
+	name, _ := topics.OwnerName(t.Name)
+	owner := index.byName[name]
+	if owner == nil || owner.jobQueueID != t.jobQueueID {
+		return false
+	}
+	if workers := owner.subscription(wire.JobQueueSubscription); workers == nil || workers.jobQueue == nil || !f.matches(owner, workers) {
+		return false
+	}
+	if s == nil {
+		return len(t.problems) == 0
+	}
+	return s.Name == redrive.DefaultSubscription && !slices.ContainsFunc(s.Problems, func(p wire.Problem) bool { return p.Code != wire.ProblemNoConsumer })
+}
+
 // pageRows is rows with a row for the topic itself if its reader groups or schedules have problems.
 func (t *shownTopic) pageRows() []*Subscription {
 	if len(t.problems) > 0 {
@@ -179,7 +205,7 @@ func (t *shownTopic) pageRows() []*Subscription {
 }
 
 // apply returns the matching rows in order, and their totals.
-func (f *filter) apply(shown []shownTopic, now time.Time) ([]row, wire.OverviewTotals) {
+func (f *filter) apply(shown []shownTopic, index topicIndex, now time.Time) ([]row, wire.OverviewTotals) {
 	byRank := [...][]row{rankHealthy: make([]row, 0, len(shown))}
 	var totals wire.OverviewTotals
 	for i := range shown {
@@ -191,7 +217,7 @@ func (f *filter) apply(shown []shownTopic, now time.Time) ([]row, wire.OverviewT
 		for _, s := range t.pageRows() {
 			if t.Name != t.listedName || uncheckedRows(t, s) || s == nil && !complete && t.Err == nil && len(t.problems) == 0 {
 				complete = false
-			} else if f.matches(t, s) {
+			} else if f.matches(t, s) && !f.omits(t, s, index) {
 				r := row{topic: t, subscription: s, key: sortKey{rankOf(t, s), t.Name, nameOf(s)}}
 				byRank[r.key.rank], matched = append(byRank[r.key.rank], r), true
 				r.addTo(&totals, now)
@@ -207,7 +233,7 @@ func (f *filter) apply(shown []shownTopic, now time.Time) ([]row, wire.OverviewT
 			totals.ProduceRate += *t.Produced.PerSecond
 		}
 	}
-	return f.arrange(slices.Concat(byRank[:]...), shown), totals
+	return f.arrange(slices.Concat(byRank[:]...), index), totals
 }
 
 // page returns the rows after the cursor, and the cursor of the next page.

@@ -36,8 +36,8 @@ func TestRowsAreOrderedWorstFirst(t *testing.T) {
 		const rows = "unattended/s:no_consumer paused/s:paused a/s a/sqs bare z/s"
 		page := f.wantRows(all, rows)
 		wantEqual(f.t, "totals", page.Totals, wire.OverviewTotals{Topics: 5, Subscriptions: 5, WithProblems: 2, Ready: 7, InFlight: 2})
-		if r := page.Rows[3]; !r.Queue || r.DeadLetterTopic != "unattended" || show(r.DeadLetters) != "3" {
-			f.t.Errorf("got %+v, want a queue with 3 dead letters", r)
+		if r := page.Rows[3]; !r.Queue || r.DeadLetterTopic != "unattended" || show(r.DeadLetters) != "0" {
+			f.t.Errorf("got %+v, want a queue that has no share in the messages of its dead-letter topic", r)
 		}
 		if r := page.Rows[0]; r.Stored != 3 || show(r.OldestAge) != "3600" || r.CheckedAt.Millis() != f.Millis() {
 			f.t.Errorf("got %+v, want 3 stored messages that are an hour old, checked now", r)

@@ -74,6 +74,8 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			p.Code = wire.ProblemDeadLetterUnusable
 		case wire.ProblemCursorAhead, wire.ProblemGroupDropped:
 			p.Code = wire.ProblemDropped
+		case wire.ProblemBackfillInterrupted:
+			p.Code = wire.ProblemNoConsumer
 		case wire.ProblemMessageHeld, wire.ProblemJobInterrupted:
 			p.Code = wire.ProblemKeyHeld
 		case wire.ProblemRateLimited, wire.ProblemBacklogNearlyFull, wire.ProblemGroupBehind:
@@ -130,7 +132,7 @@ func (r row) render(now time.Time, scope record.Scope, index topicIndex) wire.Ov
 	t, s := r.topic, r.subscription
 	out := wire.OverviewRow{
 		Topic: t.Name, Paused: t.Paused, Stored: t.Stored, TopicDelayed: t.Delayed, ProduceRate: t.Produced.PerSecond,
-		CheckedAt: wire.Time(r.checkedAt().UnixMilli()), Age: r.age(now), SNSTopic: t.SNS, Notices: t.notices,
+		CheckedAt: wire.Time(r.checkedAt().UnixMilli()), Age: r.age(now), SNSTopic: t.SNS, Notices: t.notices, Link: t.isLink(),
 	}
 	if err := t.checkOf(s).Err; err != nil {
 		out.Error = wire.ErrorOf(err)
@@ -148,10 +150,11 @@ func (r row) render(now time.Time, scope record.Scope, index topicIndex) wire.Ov
 	}
 	if dead := index.deadLetterTopic(s); dead != nil {
 		out.DeadLetterTopic = dead.listedName
-		if n, ok := dead.unfinished(); ok {
-			out.DeadLetters = &n
-		}
 	}
+	if n, upperBound, ok := index.deadLetters(r); ok {
+		out.DeadLetters, out.DeadLettersIsUpperBound = &n, upperBound
+	}
+	out.JobQueue, out.TimeLeft = s.jobQueue, s.timeLeft
 	return out
 }
 
@@ -159,13 +162,19 @@ func (r row) render(now time.Time, scope record.Scope, index topicIndex) wire.Ov
 type topicIndex struct {
 	byID   map[queue.TopicID]*shownTopic
 	byName map[string]*shownTopic
+	// sources counts the subscriptions of each dead-letter topic.
+	sources map[queue.TopicID]int
+	shares  map[rowID]share
 }
 
-func indexTopics(shown []shownTopic) topicIndex {
-	index := topicIndex{make(map[queue.TopicID]*shownTopic, len(shown)), make(map[string]*shownTopic, len(shown))}
+func indexTopics(shown []shownTopic, shares map[rowID]share) topicIndex {
+	index := topicIndex{make(map[queue.TopicID]*shownTopic, len(shown)), make(map[string]*shownTopic, len(shown)), make(map[queue.TopicID]int), shares}
 	for i := range shown {
 		if t := &shown[i]; t.Name == t.listedName { // otherwise it may have been renamed out of the scope
 			index.byID[t.ID], index.byName[t.Name] = t, t
+			for _, s := range t.Subscriptions {
+				index.sources[s.deadLetterID]++
+			}
 		}
 	}
 	return index

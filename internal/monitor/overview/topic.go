@@ -29,6 +29,8 @@ type Topic struct {
 	Check
 	ID   queue.TopicID
 	Name string
+	// jobQueueID is the ID of the job queue to which the topic belongs, if any.
+	jobQueueID queue.TopicID
 	// Stored and Bytes count what the topic keeps. Delayed counts up to 10,000 messages that are not visible yet.
 	Stored, Bytes, Delayed uint64
 	// delayedBytes is the size of the delayed messages that were counted.
@@ -97,6 +99,9 @@ type Subscription struct {
 	dormant bool
 	// Finished is the rate at which messages leave the subscription.
 	Finished Rate
+	// timeLeft and jobQueue are as in wire.OverviewRow.
+	timeLeft float64
+	jobQueue *wire.JobQueueSummary
 	// Problems have no Message and no Detail.
 	Problems []wire.Problem
 	// Trigger is nil without a trigger.
@@ -131,8 +136,13 @@ func (s *Subscription) problemsFor(scope record.Scope) []wire.Problem {
 // needsAttention reports whether the topic had unfinished messages or problems when it was read.
 func (t *Topic) needsAttention() bool {
 	return t.Delayed > 0 || t.hasOwnWork() || slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool {
-		return s.Ready+s.InFlight+s.Delayed > 0 || len(s.Problems) > 0
+		return s.Ready+s.InFlight+s.Delayed > 0 || len(s.Problems) > 0 || s.awaitsCommand()
 	})
+}
+
+// awaitsCommand reports whether a backfill depends on a command, whose interruption no write would show.
+func (s *Subscription) awaitsCommand() bool {
+	return s.jobQueue != nil && slices.Contains([]string{wire.JobQueueSending, wire.JobQueueCanceling, wire.JobQueueRemoving}, s.jobQueue.State)
 }
 
 // dependsOn returns the dependencies of all subscriptions. It may repeat some.

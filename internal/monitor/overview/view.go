@@ -22,6 +22,8 @@ type view struct {
 	listedSequence uint64
 	// listErr is the error of the last listing.
 	listErr error
+	// shares is replaced and never modified, by the holder of the cache's semaphore.
+	shares map[rowID]share
 
 	// balance is the fraction of the budget that was left at refreshedAt. It is negative after an overrun.
 	balance     float64
@@ -97,11 +99,15 @@ func listTopics(ctx context.Context, service *topics.Service, scope record.Scope
 			cursor, read = next, read+len(names)
 			out.pages = (read + queue.MaxPageSize - 1) / queue.MaxPageSize
 			for _, n := range names {
-				if n.IsLink() || seen[n.Topic] { // a topic that is renamed between two pages may be in both
+				id := n.Topic
+				if n.IsLink() {
+					id = linkID(scope, n)
+				}
+				if id == "" || seen[id] { // a topic that is renamed between two pages may be in both
 					continue
 				}
-				seen[n.Topic] = true
-				out.names = append(out.names, listedName{id: n.Topic, name: n.Name})
+				seen[id] = true
+				out.names = append(out.names, listedName{id: id, name: n.Name})
 			}
 		}
 	}

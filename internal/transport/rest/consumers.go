@@ -22,8 +22,9 @@ func ConsumerName(r *http.Request, t *Token) (string, error) {
 }
 
 // noteConsumer records a sign of life after an ack, a release or an extension, which has left the subscription in the cache.
+// The jobs of an asynchronous trigger are no consumers: each may be a process of its own, and the trigger holds their claims.
 func (s *server) noteConsumer(c *requestContext, name string) {
-	if _, sub, err := s.sys.Catalog.OpenSubscription(c.Context(), c.topic, c.subscription); err == nil {
+	if _, sub, err := s.sys.Catalog.OpenSubscription(c.Context(), c.topic, c.subscription); err == nil && !sub.Trigger.IsAsync() {
 		s.sys.Presence.NoteRequest(sub.ID, name)
 	}
 }

@@ -22,6 +22,12 @@ func (s *server) listDelayed(c *requestContext) error {
 }
 
 func (s *server) getDelayed(c *requestContext) error {
+	switch download, err := c.wantsDownload(); {
+	case err != nil:
+		return err
+	case download:
+		return s.downloadDelayed(c)
+	}
 	msg, err := s.sys.Delay.GetPrefix(c.Context(), c.topic, c.delayed, c.bodyBytes)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -85,10 +86,16 @@ func (s *server) dryRunSubscription(c *requestContext, in *wire.SubscriptionChan
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, wire.SubscriptionEffect{
+	out := wire.SubscriptionEffect{
 		Skipped: skipped.Ready + skipped.InFlight + skipped.Delayed, InFlight: skipped.InFlight, Delayed: skipped.Delayed,
 		Remaining: after.Ready, UpperBound: skipped.UpperBound || after.UpperBound,
-	})
+	}
+	if in.Purge && c.subscription == record.SQSSubscription {
+		if err := s.addQueuePurge(c, &out); err != nil {
+			return err
+		}
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
 func (s *server) dryRunRedrive(c *requestContext) error {

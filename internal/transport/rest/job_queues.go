@@ -1,9 +1,11 @@
 package rest
 
 import (
+	"context"
 	"net/http"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -78,7 +80,58 @@ func (s *server) getJobQueue(c *requestContext) error {
 		}
 	}
 	out.State = q.State(out.EndedAt != 0)
+	if err := s.addFailures(c, q, &out); err != nil {
+		return err
+	}
 	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+// maxRetries bounds the chain of a backfill's retries that a status follows.
+const maxRetries = 100
+
+// addFailures sets the retries of a backfill, and the failures that remain after them.
+func (s *server) addFailures(c *requestContext, q topics.JobQueue, out *wire.JobQueueStatus) error {
+	failures := wire.JobFailures{Jobs: out.DeadLettered, Topic: out.DeadLetterTopic, SourceTopic: c.topic}
+	for takenOver := true; len(out.Retries) < maxRetries; {
+		retry, err := s.sys.Topics.RetryOf(c.Context(), q)
+		if err != nil {
+			return err
+		}
+		if retry == nil {
+			break
+		}
+		q = *retry
+		round, err := s.roundOf(c.Context(), q)
+		if err != nil {
+			return err
+		}
+		out.Retries = append(out.Retries, wire.BackfillRetry{
+			Name: q.Name, State: q.State(round.Announced != 0), Jobs: q.Mark.Jobs, Succeeded: round.Totals.Succeeded, DeadLettered: round.Totals.DeadLettered,
+		})
+		takenOver = takenOver && q.HasTakenOver()
+		if takenOver {
+			failures = wire.JobFailures{Jobs: round.Totals.DeadLettered, Topic: q.Export(q.Name, c.visible()).DeadLetterTopic, SourceTopic: q.Name}
+		}
+	}
+	if failures.Topic != "" && c.visible().Covers(failures.Topic) {
+		out.Failures = &failures
+	}
+	return nil
+}
+
+// roundOf returns the current round of a job queue, with its totals so far.
+func (s *server) roundOf(ctx context.Context, q topics.JobQueue) (record.Round, error) {
+	switch {
+	case q.Workers == nil:
+		return record.Round{}, nil
+	case !q.Workers.AwaitsAnnouncement():
+		return q.Workers.Round, nil
+	}
+	st, err := s.sys.Backlog.StatusOf(ctx, q.Map, q.Workers, backlog.StatusReads)
+	if err != nil {
+		return record.Round{}, err
+	}
+	return s.sys.Completion.Round(ctx, q.Map, q.Workers, &st)
 }
 
 // addJobCounts sets the counts and the problems of a job queue's status from those of its subscription.
@@ -98,6 +151,7 @@ func (s *server) addJobCounts(c *requestContext, q topics.JobQueue, out *wire.Jo
 	c.w.Header().Del(wire.HeaderETag)
 	st := sub.Status
 	out.Waiting, out.Running, out.Totals, out.Problems = uint64(delayed)+st.Ready+st.Delayed, st.InFlight, deref(st.Totals), st.Problems
+	out.Pace, out.Paused = st.Pace, sub.Paused || st.TopicPaused
 	out.Running -= report.Status.Stopping // they count as cancelled
 	if end := st.Completion; end != nil {
 		out.Waiting, out.Running, out.EndedAt, out.Round = 0, 0, end.AnnouncedAt, end.Round

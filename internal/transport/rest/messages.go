@@ -467,7 +467,7 @@ func (s *server) delayedListing(c *requestContext, cursor string, limit int) del
 
 // delayedMessages converts delayed messages with their bodies, and reserves the memory of their JSON.
 func (s *server) delayedMessages(c *requestContext, page ...delay.Message) ([]wire.Message, error) {
-	out, total := make([]wire.Message, len(page)), 0
+	out, total, identify := make([]wire.Message, len(page)), 0, s.addSQSMessageID(c)
 	for i := range page {
 		m := &page[i]
 		truncated := c.bodyBytes != nil && m.Err == nil && int64(len(m.Body)) < m.Size
@@ -481,6 +481,7 @@ func (s *server) delayedMessages(c *requestContext, page ...delay.Message) ([]wi
 			out[i].Body, out[i].BodyBase64 = nil, new(base64.StdEncoding.EncodeToString(m.Body))
 		}
 		out[i].Truncated = truncated
+		identify(&out[i])
 	}
 	return out, reserveMemory(c.w, c.Request, total)
 }

@@ -35,8 +35,10 @@ func (s *server) sendPage(c *requestContext, deliveries []logview.Delivery, env 
 func (s *server) convertPage(c *requestContext, deliveries []logview.Delivery) (out []wire.Message, unsent *queue.MessageID, err error) {
 	encoded, used := s.buffer(), 0
 	defer s.recycle(encoded)
+	identify := s.addSQSMessageID(c)
 	for _, d := range deliveries {
 		for j, m := range s.convertDelivery(c, &d) {
+			identify(&m)
 			encoded.Reset()
 			if err := encodeJSON(encoded, &m); err != nil {
 				return nil, nil, err

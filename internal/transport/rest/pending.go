@@ -60,7 +60,7 @@ func (s *server) changePending(c *requestContext, in *wire.PendingRequest) error
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-// pendingMessageOf converts an unfinished message. The key and the reason are included only with withContent.
+// pendingMessageOf converts an unfinished message. The key, the reason and the progress are included only with withContent.
 func pendingMessageOf(m *backlog.PendingMessage, consumers presence.List, withContent bool) wire.PendingMessage {
 	out := wire.PendingMessage{
 		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts, Consumer: consumers.NameOf(m.Consumer),
@@ -69,7 +69,7 @@ func pendingMessageOf(m *backlog.PendingMessage, consumers presence.List, withCo
 	}
 	if withContent {
 		out.Key, out.KeyBase64 = textOrBase64(m.Key)
-		out.Reason = m.Reason
+		out.Reason, out.Progress = m.Reason, m.Progress
 	}
 	return out
 }

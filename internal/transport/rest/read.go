@@ -189,6 +189,12 @@ func searchOf(c *requestContext) (_ *logread.Search, err error) {
 }
 
 func (s *server) getMessage(c *requestContext) error {
+	switch download, err := c.wantsDownload(); {
+	case err != nil:
+		return err
+	case download:
+		return s.downloadMessage(c)
+	}
 	found, err := s.sys.LogRead.MessagePrefix(c.readContext(), c.topic, c.message, c.bodyBytes)
 	if err != nil {
 		return err

@@ -19,6 +19,13 @@ func (s *server) listSegments(c *requestContext) error {
 	if c.query.has("state") && p.State != scale.SegmentOpen && p.State != scale.SegmentSealed {
 		return queue.Invalid("state", nil, "must be open or sealed")
 	}
+	p.BusiestFirst = c.query.has("sort")
+	switch {
+	case p.BusiestFirst && c.query.text("sort") != "load":
+		return queue.Invalid("sort", nil, "must be load")
+	case p.BusiestFirst && (p.State == scale.SegmentSealed || p.Cursor != ""):
+		return queue.Invalid("sort", nil, "lists the open segments on one page, so it cannot be combined with state=sealed or cursor")
+	}
 	v, err := s.sys.Scale.SegmentsPage(c.Context(), c.topic, p)
 	if err != nil {
 		return err

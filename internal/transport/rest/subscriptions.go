@@ -227,7 +227,7 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 	}
 	out.LongestInFlight = report.LongestInFlight.Seconds()
 	out.LastClaimAt, out.DeadLetterBlocked = wire.Time(report.LastClaim), string(report.DeadLetterBlock)
-	out.ResultBlocked = report.ResultBlock
+	out.ResultBlocked, out.Pace = report.ResultBlock, report.Pace()
 	if c.Method == http.MethodGet {
 		out.Consumers, out.ConsumersUnavailable = report.ConsumerStatuses(), report.Consumers.Unavailable
 	}
@@ -241,7 +241,7 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 			p.Detail = out.Trigger.LastError
 		}
 		if p.Code == wire.ProblemDeadLetters && c.mayReadMessages() && c.token().mayReadMessages(report.DeadLetterName) {
-			p.Detail = report.DeadLettered.Reason
+			p.Detail = report.DeadLettered.Reported.Reason
 		}
 	}
 }
@@ -289,14 +289,4 @@ func (s *server) dismissProblem(c *requestContext, req *wire.DismissRequest) err
 	}
 	out.Dismissed = &dismissed
 	return s.writeJSON(c.w, http.StatusOK, out)
-}
-
-func (s *server) purgeSubscription(c *requestContext, _ *noFields) error {
-	n, err := s.sys.Backlog.Purge(c.Context(), c.topic, c.subscription)
-	AddPurgedCount(c.w, n, false) // a purge that fails may have taken effect
-	if err != nil {
-		return err
-	}
-	AddWarning(c.w, s.sys.SubscriptionSpaceWarning())
-	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n})
 }

@@ -96,6 +96,10 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 	if err != nil {
 		return afterChange(c, err)
 	}
+	part, err := s.sys.Topics.JobQueuePartOf(c.Context(), st.Map)
+	if err != nil && !queue.Is(err, queue.KindCorrupt) { // damage to the queue must not hide its companion
+		return afterChange(c, err)
+	}
 	t := st.Topic
 	out := wire.Topic{
 		Name: st.Name, ID: t.ID, State: string(t.State), CreatedAt: wire.Time(t.Created),
@@ -108,7 +112,7 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 		Messages:  wire.MessageCounts{Stored: st.Messages, Delayed: uint64(delayed), DelayedMore: more, Bytes: st.Bytes},
 		Unbounded: st.Unbounded(), Dropped: dropped(st.Retained), Paused: t.Paused,
 		Lost: lost(st.Lost), MovingPayloads: st.MovingPayloads, BacklogBytes: usage.Bytes,
-		Notices: diagnose.Notices(t, st.Subscriptions[record.SQSSubscription]),
+		Notices: diagnose.Notices(t, st.Subscriptions[record.SQSSubscription]), JobQueue: part,
 	}
 	if err := s.addDetails(c, st, &out); err != nil {
 		return err

@@ -42,6 +42,10 @@ const shownFields = `
 const clusterFields = `
 	OwnedSegment.topic`
 
+// jobQueueFields name another part of a job queue. TestJobQueueShowsNoPartOutsideTheTokensNames in package rest checks them.
+const jobQueueFields = `
+	BackfillRetry.name JobFailures.topic JobFailures.source_topic JobQueuePart.name`
+
 // otherNames are fields that TestEveryReferenceHasARow would mistake for topic names.
 const otherNames = `
 	SubscriptionEntry.name SubscriptionStatus.name ReaderGroup.name ReaderGroupEntry.name`
@@ -57,7 +61,7 @@ func expandRoutes(list string) (routes []string) {
 
 // A new route or field fails this test until someone has decided whether it can lead outside a token's prefixes.
 func TestEveryReferenceHasARow(t *testing.T) {
-	known := expandRoutes(selfContainedRoutes + " " + unlimitedRoutes + shownFields + clusterFields + otherNames)
+	known := expandRoutes(selfContainedRoutes + " " + unlimitedRoutes + shownFields + clusterFields + jobQueueFields + otherNames)
 	var found []string
 	for _, ref := range references() {
 		known = slices.Concat(known, ref.routes, ref.fields)

@@ -23,7 +23,7 @@ func flagGroups() map[string][]flagGroup {
 	bucket := flagGroup{title: "Bucket", flags: []string{"bucket", "region", "bucket-endpoint", "bucket-path-style", "bucket-public-endpoint"}}
 	progress := flagGroup{title: "Progress", flags: []string{"progress", "no-progress"}}
 	selection := flagGroup{title: "Select dead letters", flags: []string{
-		"reason", "pattern", "search", "id", "key", "filter", "from", "until", "source-topic", "source-subscription",
+		"reason", "pattern", "search", "id", "key", "filter", "from", "until", "source-topic", "source-subscription", "up-to",
 	}}
 	settings := func(group string) flagGroup { return flagGroup{title: group, flags: resourceflag.GroupFlags(group)} }
 	retention, messages, compaction := settings(topics.GroupRetention), settings(topics.GroupMessages), settings(topics.GroupCompaction)

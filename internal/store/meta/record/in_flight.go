@@ -10,7 +10,7 @@ import (
 // This file tracks how long messages have been in flight, for diagnosis.
 //
 // Most claims end within moments, and store no time. Without KeepFirstDelivery, a claim gets a FirstDelivered only once it
-// may last long: when it is extended, or if its visibility timeout exceeds the subscription's max_latency. A release that is
+// may last long: in a job queue, when it is extended, or if its visibility timeout exceeds the subscription's max_latency. A release that is
 // not a failure keeps the elapsed time in the retry's FirstDelivered, as a duration, and the next claim continues from it.
 // So neither failed deliveries nor the wait between two claims count.
 //
@@ -40,7 +40,7 @@ func (s *Subscription) FirstDeliveredOfClaim(from *Retry, visibility time.Durati
 	case s.KeepFirstDelivery:
 		return cmp.Or(from.FirstDelivered, now)
 	}
-	if visibility > cmp.Or(s.MaxLatency, queue.DefaultMaxLatency) {
+	if s.JobQueue || visibility > cmp.Or(s.MaxLatency, queue.DefaultMaxLatency) {
 		return now
 	}
 	return 0

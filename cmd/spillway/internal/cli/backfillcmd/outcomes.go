@@ -57,6 +57,10 @@ result above 8 MiB. To save results as files, consume the result topic with --in
 func failuresCommand(env *app.Env) *cobra.Command {
 	c := outcomesCommand(env, "failures NAME", "List the failed jobs of a backfill, with the reasons", app.OutputTable,
 		func(ctx context.Context, s *session, status *backfill.Status, format string) error {
+			s, status, err := s.latestRetry(ctx, status)
+			if err != nil {
+				return err
+			}
 			var printed uint64
 			failures := counted(s.Failures(ctx, status), &printed)
 			defer func() { notifyOfEarlierFailures(env, status, printed) }()
@@ -76,13 +80,31 @@ func failuresCommand(env *app.Env) *cobra.Command {
 				table.Add(h[queue.HeaderDeadSourceID], render.KeyCell(string(m.Key)), h[queue.HeaderDeadAttempts],
 					reasonText(h[queue.HeaderDeadReason]), body)
 			}
-			_, err := io.WriteString(env.Stdout, terminal.Text(table.String()))
+			_, err = io.WriteString(env.Stdout, terminal.Text(table.String()))
 			return err
 		})
 	c.Long = c.Short + `.
 
---output raw prints only their bodies, and --output json also their headers, with the complete reasons.`
+After a retry, these are the jobs that have failed again. --output raw prints only their bodies, and --output json also
+their headers, with the complete reasons.`
 	return c
+}
+
+// latestRetry returns the backfill that has the failures which remain: this one, or a retry that has taken them over.
+func (s *session) latestRetry(ctx context.Context, status *backfill.Status) (*session, *backfill.Status, error) {
+	if status.Failures == nil || status.Failures.SourceTopic == s.Name {
+		return s, status, nil
+	}
+	b, err := open(ctx, s.env, s.conn, status.Failures.SourceTopic)
+	if err != nil {
+		return nil, nil, err
+	}
+	retry := newSession(s.env, s.conn, b)
+	if status, err = retry.readStatus(ctx); err != nil {
+		return nil, nil, err
+	}
+	s.env.Notify("these are the failures of the retry %s (%s)", retry.Name, status.State)
+	return retry, status, nil
 }
 
 // counted adds the number of messages that it yields to count.

@@ -13,7 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 func retryCommand(env *app.Env) *cobra.Command {
@@ -28,11 +27,7 @@ func retryCommand(env *app.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			err = p.retry(ctx, source, name)
-			if err == nil || exit.CodeOf(err) == exit.Partial {
-				source.dismissRetriedFailures(ctx)
-			}
-			return err
+			return p.retry(ctx, source, name)
 		})
 	c.Long = c.Short + `.
 
@@ -116,32 +111,4 @@ func (p *plan) inheritTrigger(ctx context.Context, source *session, existing *ba
 	}
 	p.target = &trigger.TriggerConfig
 	return nil
-}
-
-// dismissRetriedFailures ends the server's advice to retry the dead letters, once a retry has them all as its jobs. The
-// retry has succeeded either way, so errors are ignored.
-func (s *session) dismissRetriedFailures(ctx context.Context) {
-	_ = s.conn.WithTimeout(ctx, func(ctx context.Context) error {
-		source, err := backfill.Open(ctx, s.conn.Client, s.Name)
-		if err != nil {
-			return err
-		}
-		status, err := source.Status(ctx)
-		if err != nil {
-			return err
-		}
-		retry, err := source.RetryStatus(ctx, status)
-		if err == nil && retry != nil && retry.Skipped() == 0 {
-			_, err = s.conn.Client.DismissProblem(ctx, s.Name, backfill.Subscription, wire.ProblemDeadLetters)
-		}
-		return err
-	})
-}
-
-// readRetry returns the status of the backfill's retry. It only adds to a report, so it returns nil if that cannot be read.
-func (s *session) readRetry(ctx context.Context, status *backfill.Status) *backfill.Status {
-	ctx, cancel := context.WithTimeout(ctx, s.conn.Timeout)
-	defer cancel()
-	retry, _ := s.RetryStatus(ctx, status)
-	return retry
 }

@@ -43,7 +43,7 @@ func statusCommand(env *app.Env) *cobra.Command {
 			if wait {
 				return s.waitAndReport(ctx, &progress, status)
 			}
-			return s.conn.PrintResult(s.conn.Out, status, func() string { return statusText(status, s.readRetry(ctx, status)) })
+			return s.conn.PrintResult(s.conn.Out, status, func() string { return statusText(status) })
 		})
 	c.Long = c.Short + `.
 
@@ -54,15 +54,19 @@ With --wait, the exit code is 0 if all jobs have succeeded, and 6 if some have f
 	return c
 }
 
-// statusText describes a backfill. retry may be nil.
-func statusText(s, retry *backfill.Status) string {
+// statusText describes a backfill.
+func statusText(s *backfill.Status) string {
 	rows := [][2]any{{"name", s.Name}, {"state", s.State}}
 	if s.RetryOf != "" {
 		rows = append(rows, [2]any{"retry of", s.RetryOf})
 	}
-	if retry != nil {
+	for _, retry := range s.Retries {
 		rows = append(rows, [2]any{"retried as", retryText(retry)})
 	}
+	if len(s.Retries) > 0 && s.Failures != nil {
+		rows = append(rows, [2]any{"still failed", units.Group(s.Failures.Jobs)})
+	}
+	rows = append(rows, render.PaceRows(s.Pace)...)
 	text := render.RowsText(append(rows, [][2]any{
 		{"jobs", units.Group(s.Jobs)},
 		{"not sent", units.Group(s.NotSent)},
@@ -84,7 +88,7 @@ func statusText(s, retry *backfill.Status) string {
 	return text
 }
 
-func retryText(retry *backfill.Status) string {
+func retryText(retry wire.BackfillRetry) string {
 	return fmt.Sprintf("%s (%s, %s of %s succeeded)", retry.Name, retry.State, units.Group(retry.Succeeded), render.Plural(retry.Jobs, "job"))
 }
 
@@ -125,8 +129,6 @@ type endReport struct {
 	Reasons []failureReason `json:"reasons,omitempty"`
 
 	retryFlags string
-	// retry is nil unless the failures were retried.
-	retry *backfill.Status
 }
 
 type failureReason struct {
@@ -138,7 +140,6 @@ type failureReason struct {
 func (s *session) reportEnd(ctx context.Context, status *backfill.Status) error {
 	report := endReport{Status: status, retryFlags: s.retryFlags}
 	if status.DeadLettered > 0 {
-		report.retry = s.readRetry(ctx, status)
 		err := s.conn.WithTimeout(ctx, func(ctx context.Context) (err error) {
 			report.Reasons, err = s.commonReasons(ctx, status)
 			return err
@@ -191,8 +192,8 @@ func (r endReport) text() string {
 		text += fmt.Sprintf("  and %s more\n", units.Group(others))
 	}
 	text += "list the failed jobs with: " + commandOn("failures", r.Name) + "\n"
-	if r.retry != nil {
-		return text + "they were retried as backfill " + retryText(r.retry) + "\n"
+	if len(r.Retries) > 0 {
+		return text + "they were retried as backfill " + retryText(r.Retries[0]) + "\n"
 	}
 	return text + "retry them with: " + commandOn("retry"+r.retryFlags, r.Name) + "\n"
 }

@@ -81,7 +81,7 @@ says what a subscription has done with a message that you have found.`
 	fs.BoolVar(&o.IncludeDelayed, "include-delayed", false, "include messages that are not visible yet")
 	fs.StringVar(&o.Key, "key", "", "show only messages with this `key`")
 	fs.StringArrayVar(&headers, "header", nil, "show only messages with this header, as `name=value`")
-	fs.StringVar(&o.Text, "text", "", "show only messages whose body contains this `text`, newest first")
+	fs.StringVar(&o.Text, "text", "", "show only messages whose body contains this `text`, or whose SQS MessageId it is, newest first")
 	fs.BoolVar(&o.NewestFirst, "newest-first", false, "start with the newest message, and end at --from or --offset")
 	f.register(fs, 10)
 	app.NotWith(c, "id", "segment", "offset", "from", "subscription", "include-delayed", "key", "header", "text", "newest-first", "max",

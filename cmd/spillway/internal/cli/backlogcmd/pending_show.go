@@ -18,8 +18,8 @@ func pendingShow(env *app.Env) *cobra.Command {
 	c := env.APICommand("show TOPIC SUBSCRIPTION ID", "Show where one message stands in a subscription",
 		func(ctx context.Context, s *app.Connection, args []string) error {
 			if sqsid.Resembles(args[2]) {
-				return exit.Usagef("%q looks like an SQS MessageId, but this command needs Spillway's ID; find that by the body: "+
-					"spillway peek %s --text TEXT; or, if the message failed: spillway dead-letters DEAD_LETTER_QUEUE --search %s", args[2], args[0], args[2])
+				return exit.Usagef("%q looks like an SQS MessageId, but this command needs Spillway's ID; find that with: "+
+					"spillway peek %s --text %[1]s; or, if the message failed: spillway dead-letters DEAD_LETTER_QUEUE --search %[1]s", args[2], args[0])
 			}
 			if _, err := queue.ParseDelayedID(args[2]); err == nil {
 				return exit.Usagef("%q is a delayed ID, which identifies a message only until it is due; use: spillway delayed show %s %s; "+

@@ -58,7 +58,7 @@ The command exits with 3 if its selection matches nothing.`,
 // withRedriveFlags completes the commands redrive and discard, which select messages in the same way.
 func withRedriveFlags(env *app.Env, f *redriveFlags, c *cobra.Command) *cobra.Command {
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
-		err := app.RejectEmpty(c.Flags(), "reason", "pattern", "search", "key", "id", "from", "until", "source-topic", "source-subscription")
+		err := app.RejectEmpty(c.Flags(), "reason", "pattern", "search", "key", "id", "from", "until", "source-topic", "source-subscription", "up-to")
 		if !f.req.Discard {
 			err = cmp.Or(err, app.RejectEmpty(c.Flags(), "to"))
 		}
@@ -78,6 +78,7 @@ func withRedriveFlags(env *app.Env, f *redriveFlags, c *cobra.Command) *cobra.Co
 	flags.StringArrayVar(&f.headers, "filter", nil, "only messages whose headers match this `condition`, such as kind=new; may be repeated")
 	flags.StringVar(&f.from, "from", "", "only messages that failed since this `time`, or this long ago")
 	flags.StringVar(&f.until, "until", "", "only messages that failed before this `time`, or this long ago")
+	flags.StringVar(&f.req.UpTo, "up-to", "", "only the messages that had arrived at an earlier count, which this `mark` from the console identifies")
 	flags.IntVar(&f.req.Rate, "rate", 0, "process at most this `number` of messages per second")
 	flags.BoolVar(&f.noWait, "no-wait", false, "return as soon as the server has started")
 	f.Register(c)
@@ -283,6 +284,9 @@ func printRedrive(s *app.Connection, topic string, r *client.Redrive) error {
 		done += " back to the subscriptions in which they failed"
 	}
 	rows := [][2]any{{"id", r.ID}, {"state", r.State}, {"from", render.Subject(topic, r.Subscription)}, {redriveVerb(r), done}}
+	if source := selectedSource(&r.Filter); source != "" {
+		rows = append(rows, [2]any{"source", source})
+	}
 	if r.Left > 0 {
 		rows = append(rows, [2]any{"left", render.MessageCount(r.Left) + ", not examined yet"})
 	}
@@ -301,9 +305,20 @@ func printRedrive(s *app.Connection, topic string, r *client.Redrive) error {
 	return s.Print(r, rows)
 }
 
+// selectedSource returns the topic and the subscription to whose dead letters a filter is limited, or "" if it takes those of any.
+func selectedSource(f *client.RedriveFilter) string {
+	var names []string
+	for _, header := range []string{queue.HeaderDeadSourceTopic, queue.HeaderDeadSubscription} {
+		if conditions := f.Headers[header]; len(conditions) == 1 && conditions[0].Equals != nil {
+			names = append(names, *conditions[0].Equals)
+		}
+	}
+	return strings.Join(names, "/")
+}
+
 func listRedrives(ctx context.Context, s *app.Connection, args []string) error {
 	return app.PrintAll(s, s.Client.ListRedrives(ctx, args[0]),
-		[]string{"ID", "STATE", "MOVED", "LEFT", "SKIPPED", "STARTED", "DISCARDED"}, func(r *client.Redrive) []any {
-			return []any{r.ID, r.State, r.Moved, r.Left, r.Skipped, r.CreatedAt, r.Discarded}
+		[]string{"ID", "STATE", "MOVED", "LEFT", "SKIPPED", "STARTED", "DISCARDED", "SOURCE"}, func(r *client.Redrive) []any {
+			return []any{r.ID, r.State, r.Moved, r.Left, r.Skipped, r.CreatedAt, r.Discarded, selectedSource(&r.Filter)}
 		})
 }

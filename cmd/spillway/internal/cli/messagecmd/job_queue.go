@@ -87,6 +87,7 @@ func jobQueueShow(env *app.Env) *cobra.Command {
 			{"results", q.ResultTopic},
 			{"dead letters", q.DeadLetterTopic},
 		}
+		rows = append(rows, render.PaceRows(q.Pace)...)
 		if len(q.Problems) > 0 {
 			rows = append(rows, [2]any{"problems", strings.Join(render.ProblemLabels(q.Problems), ", ") +
 				"; see: " + render.CommandOn("status", q.Name, q.Subscription)})

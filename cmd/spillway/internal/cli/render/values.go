@@ -130,3 +130,22 @@ func Totals(t wire.Totals) string {
 	}
 	return text + units.Group(t.Removed) + " removed"
 }
+
+// Pace formats the server's estimate, as in "12/s, 1m3s left". Slow jobs get a longer unit of time.
+func Pace(p wire.Pace) string {
+	rate, unit := p.FinishRate, "/s"
+	for _, longer := range []string{"/min", "/h"} {
+		if rate < 2 {
+			rate, unit = rate*60, longer
+		}
+	}
+	return units.FormatCount(rate) + unit + ", " + WholeSeconds(&p.TimeLeft) + " left"
+}
+
+// PaceRows returns the row of a status that has the server's estimate, if there is one.
+func PaceRows(p wire.Pace) [][2]any {
+	if p.TimeLeft == 0 {
+		return nil
+	}
+	return [][2]any{{"pace", Pace(p)}}
+}

@@ -209,12 +209,12 @@ func overviewCells(row wire.OverviewRow) []any {
 	}
 }
 
-// deadLettersCell names the dead-letter topic, because the count includes the dead letters of its other sources.
+// deadLettersCell also names the dead-letter topic, which the commands for dead letters need.
 func deadLettersCell(row *wire.OverviewRow) any {
 	if row.DeadLetters == nil || *row.DeadLetters == 0 {
 		return render.Optional(row.DeadLetters)
 	}
-	return fmt.Sprintf("%d in %s", *row.DeadLetters, row.DeadLetterTopic)
+	return fmt.Sprintf("%v in %s", topiccmd.ReadyCell(*row.DeadLetters, row.DeadLettersIsUpperBound), row.DeadLetterTopic)
 }
 
 // overviewSummary returns the notices that follow the table. The last one is the command that explains the worst problem.

@@ -15,7 +15,22 @@ func purgeLoss(ctx context.Context, s *app.Connection, args []string) (app.Loss,
 	if len(args) == 1 {
 		return topicLoss(ctx, s, "permanently purge", args[0])
 	}
-	return subscriptionLoss(ctx, s, "purge", args[0], args[1])
+	e, err := s.Client.DryRunSubscription(ctx, args[0], args[1], client.SubscriptionChange{Purge: true})
+	if err != nil {
+		return app.Loss{}, err
+	}
+	if !e.Deletes {
+		return skippedLoss("purge", args[0], args[1], e), nil
+	}
+	loss := skippedLoss("permanently purge", args[0], args[1], e)
+	if e.TopicDelayed > 0 {
+		loss.Messages, loss.More = loss.Messages+e.TopicDelayed, e.TopicDelayedMore
+		loss.Effect += ", and " + render.Plural(e.TopicDelayed, "delayed message")
+	}
+	if e.TopicDelayedMore {
+		loss.Effect += " or more"
+	}
+	return loss, nil
 }
 
 // topicLoss counts all messages of a topic. verb says what happens to the topic.
@@ -34,7 +49,11 @@ func subscriptionLoss(ctx context.Context, s *app.Connection, verb, topic, name 
 	if err != nil {
 		return app.Loss{}, err
 	}
-	return app.Loss{Messages: e.Skipped, Effect: fmt.Sprintf("%s %s with %s", verb, render.Subject(topic, name), skippedCount(e))}, nil
+	return skippedLoss(verb, topic, name, e), nil
+}
+
+func skippedLoss(verb, topic, name string, e *wire.SubscriptionEffect) app.Loss {
+	return app.Loss{Messages: e.Skipped, Effect: fmt.Sprintf("%s %s with %s", verb, render.Subject(topic, name), skippedCount(e))}
 }
 
 func seekLoss(ctx context.Context, s *app.Connection, topic, name string, to client.Position) (app.Loss, error) {

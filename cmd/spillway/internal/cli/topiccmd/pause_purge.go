@@ -20,7 +20,8 @@ func QueueCommands(env *app.Env, arguments, what string) []*cobra.Command {
 	purge.Long = purge.Short + `.
 
 Purging a topic permanently removes its stored and delayed messages, for all subscriptions. Purging a subscription
-only skips its unfinished messages: the topic keeps them, and delayed messages still arrive when they are due.`
+only skips its unfinished messages: the topic keeps them, and delayed messages still arrive when they are due.
+For the subscription sqs, it is SQS's PurgeQueue, which deletes the messages of a topic that exists only for the queue.`
 	return []*cobra.Command{
 		env.APICommand("pause "+arguments, "Pause the deliveries of "+what+"; producers are not affected",
 			pause(env, "paused", (*client.Client).PauseTopic, (*client.Client).PauseSubscription)),

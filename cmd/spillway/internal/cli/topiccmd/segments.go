@@ -21,9 +21,9 @@ import (
 )
 
 type segmentsFlags struct {
-	all        bool
-	out, since string
-	from       time.Time
+	all              bool
+	out, since, sort string
+	from             time.Time
 }
 
 // SegmentsCommand returns `spillway segments`.
@@ -46,6 +46,7 @@ To show a topic named split or merge: spillway segments -- split`
   spillway segments split orders 0123456789abcdef --into 4 --dry-run`
 	fs := c.Flags()
 	fs.BoolVar(&f.all, "all", false, "include sealed segments")
+	fs.StringVar(&f.sort, "sort", "", "with the `order` load, list the busiest open segment first")
 	fs.StringVar(&f.out, "out", "", "draw all segments into this .svg or .png `file`")
 	fs.StringVar(&f.since, "since", "", "start the chart at this `time`, or this long ago (default: when the topic was created)")
 	c.AddCommand(segmentsSplit(env), segmentsMerge(env))
@@ -56,6 +57,12 @@ To show a topic named split or merge: spillway segments -- split`
 func (f *segmentsFlags) check(env *app.Env) error {
 	if kind := strings.ToLower(filepath.Ext(f.out)); f.out != "" && kind != ".svg" && kind != ".png" {
 		return exit.Usagef("--out: %q must end in .svg or .png", f.out)
+	}
+	switch {
+	case f.sort != "" && f.sort != "load":
+		return exit.Usagef("--sort: must be load")
+	case f.sort != "" && (f.all || f.out != ""):
+		return exit.Usagef("--sort lists only the open segments, so it cannot be combined with --all or --out")
 	}
 	if f.since == "" {
 		return nil
@@ -79,6 +86,9 @@ func showSegments(ctx context.Context, env *app.Env, s *app.Connection, topic st
 	if f.all || f.out != "" {
 		listing = s.Client.Segments
 	}
+	if f.sort != "" {
+		listing = s.Client.BusiestSegments
+	}
 	list, err := app.Collect(listing(ctx, topic), 0)
 	if err != nil {
 		return err
@@ -96,7 +106,7 @@ func showSegments(ctx context.Context, env *app.Env, s *app.Connection, topic st
 				return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.Range.Lo, b.Range.Lo))
 			})
 		}
-	} else { // the open segments in slot order
+	} else if f.sort == "" { // the open segments in slot order
 		list = slices.DeleteFunc(list, func(seg *client.Segment) bool { return seg.State != "open" })
 		slices.SortFunc(list, func(a, b *client.Segment) int { return cmp.Compare(a.Range.Lo, b.Range.Lo) })
 	}

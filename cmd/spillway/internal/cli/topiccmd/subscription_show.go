@@ -125,6 +125,7 @@ func progressRows(sub *client.Subscription) [][2]any {
 	if t := st.Totals; t != nil {
 		rows = append(rows, [2]any{"totals", render.Totals(*t)})
 	}
+	rows = append(rows, render.PaceRows(st.Pace)...)
 	if st.End {
 		rows = append(rows, [2]any{"ended", "the topic is sealed, and all of it was consumed"})
 	}

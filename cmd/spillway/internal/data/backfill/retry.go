@@ -74,19 +74,6 @@ func (b *Backfill) retries(ctx context.Context) (all []*Backfill, err error) {
 	}
 }
 
-// RetryStatus returns the status of the backfill that retries the failures of s, or nil if there is none.
-func (b *Backfill) RetryStatus(ctx context.Context, s *Status) (*Status, error) {
-	if !s.HasEnded() {
-		return nil, nil
-	}
-	retry, err := b.retry(ctx)
-	// A retry from before a seek has the failures of an earlier round.
-	if retry == nil || s.Round > 1 && retry.topic.CreatedAt < s.EndedAt {
-		return nil, err
-	}
-	return retry.Status(ctx)
-}
-
 // FailedJobs returns the dead letters of a backfill that has ended, as the jobs for another. The caller must close them.
 func (b *Backfill) FailedJobs(ctx context.Context, s *Status) (*Jobs, error) {
 	if s.State == wire.JobQueueSubscriptionDeleted {
