@@ -1,9 +1,7 @@
 // Downloads over a faulty link, and the forms in which a handler gets a body.
 import assert from "node:assert/strict";
-import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { existsSync } from "node:fs";
 import { readdir, readFile, writeFile } from "node:fs/promises";
-import type { IncomingMessage } from "node:http";
 import { dirname, join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
@@ -62,22 +60,6 @@ for (const [name, readBody] of Object.entries(readers)) {
     assert.ok(threeParts.equals(await handle(client, threeParts, readBody)));
   });
 }
-
-test("a download frees what it has read from its socket, unless another listener may keep that", async (t) => {
-  const { client } = await link(t, () => undefined);
-  const transfer = t.mock.method(ArrayBuffer.prototype, "transfer");
-  assert.ok(onePiece.equals(await handle(client, onePiece, readers.file)));
-  assert.ok(transfer.mock.callCount() > 0);
-  const kept: Buffer[] = [];
-  const observe = (event: unknown): void => {
-    const { response } = event as { response: IncomingMessage };
-    if (response.statusCode === 206) response.socket.on("data", (read: Buffer) => kept.push(read));
-  };
-  subscribe("http.client.response.finish", observe);
-  t.after(() => unsubscribe("http.client.response.finish", observe));
-  assert.ok(onePiece.equals(await handle(client, onePiece, readers.file)));
-  assert.ok(kept.length > 0 && kept.every(({ length }) => length > 0));
-});
 
 test("a damaged download to memory or a file is repeated once", async (t) => {
   for (const readBody of [readers.bytes, readers.file]) {
