@@ -22,8 +22,8 @@ export type WaitOptions = {
   signal?: AbortSignal;
 };
 
-/** Lists only the jobs that are no longer pending. */
-export type WaitResponse<T> = { jobs?: { id: string; job?: T; error?: Failure }[]; retry_after?: number };
+/** Lists only the jobs that are no longer pending. With `more`, it had no room for all of them. */
+export type WaitResponse<T> = { jobs?: { id: string; job?: T; error?: Failure }[]; more?: boolean; retry_after?: number };
 
 /** What is waited on. */
 export interface WaitSource<T> {
@@ -190,7 +190,7 @@ export class Waiter<T> {
     this.#schedule();
   }
 
-  #receive(waits: Wait<T>[], { jobs, retry_after = 0 }: WaitResponse<T>): void {
+  #receive(waits: Wait<T>[], { jobs, more, retry_after = 0 }: WaitResponse<T>): void {
     const entries = new Map(jobs?.map((entry) => [entry.id, entry]));
     const delivered = new Set<string>();
     const pending: Wait<T>[] = [];
@@ -210,7 +210,8 @@ export class Waiter<T> {
         pending.push(wait);
       }
     }
-    this.#pause(pending, retry_after);
+    if (more) this.#makeDue(pending);
+    else this.#pause(pending, retry_after);
     this.#backOff(failed);
   }
 

@@ -124,6 +124,14 @@ test("a timeout follows a check at its deadline, and leaves the other waits alon
   assert.deepEqual((await pass()).map((next) => [next.ids, next.wait]), [[["patient"], 20]]);
 });
 
+test("a full response does not time out the jobs that it omits", async (t) => {
+  const { wait, pass, outcomes } = setUpWaits(t);
+  for (const id of ["a", "b"]) wait(id, { timeout: 0 });
+  await (await pass())[0].respond({ ...ended("a"), more: true });
+  await (await pass())[0].respond(ended("b"));
+  assert.deepEqual(outcomes, ["a finished", "b finished"]);
+});
+
 test("a signal ends one wait, and the last one its request or pause", async (t) => {
   const { wait, pass, outcomes, warnings } = setUpWaits(t);
   const [a, b, paused, unsent, unused] = Array.from({ length: 5 }, () => new AbortController());
