@@ -18,7 +18,7 @@ func TestSmokeFeatures(t *testing.T) {
 	if err := Run(t.Context(), args, &out, t.Output()); err != nil {
 		t.Fatal(err)
 	}
-	const number, times = ` \| [.\d]+`, ` \| [.\d]+ \([.\d]+\)`
+	const number, times = ` \| [.\d]+`, ` \| [.\d]+ \([.\d]+ \+ [.\d]+\)`
 	for _, row := range []string{
 		`Submit 300 B(` + times + `){5}`, `Save a result of 200 MiB(` + times + `){5}`,
 		`30 jobs of 5 MB(` + times + `){2}` + number + `(` + times + `){2}`, `Python(` + number + `){4}`,

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/spillway-mq/spillway/tests/support/doctable"
 )
@@ -18,7 +17,7 @@ type backfillInput struct {
 // Backfills measures the commands of a backfill, which only the command line has.
 func (b *Benchmark) Backfills(ctx context.Context) (string, error) {
 	rows := [][]string{{
-		"A backfill, ms (the command's CPU time)", "`produce --by-reference`", "`backfill run --no-wait`", "Its time ÷ that of `produce`",
+		"A backfill, ms (CPU time of command + server)", "`produce --by-reference`", "`backfill run --no-wait`", "Its time ÷ that of `produce`",
 		"`backfill status`", "`backfill results`",
 	}}
 	for _, input := range []backfillInput{{"30,000 jobs of 300 B", 30_000, smallBytes}, {"30 jobs of 5 MB", 30, 5_000_000}} {
@@ -62,12 +61,9 @@ func (b *Benchmark) measureBackfill(ctx context.Context, input backfillInput) ([
 				}
 			}
 			out.Reset()
-			began := time.Now()
-			cpu, err := cli.run(ctx, nil, out, step.args...)
-			if err != nil {
+			if err := b.sample(step.samples, 1, func() (float64, error) { return cli.run(ctx, nil, out, step.args...) }); err != nil {
 				return nil, err
 			}
-			step.add(time.Since(began), cpu, 1)
 		}
 		if out.Len() != len(lines) {
 			return nil, fmt.Errorf("the results have %d bytes, want %d", out.Len(), len(lines))

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"time"
 
 	"github.com/spillway-mq/spillway/tests/support/doctable"
 )
@@ -16,7 +15,7 @@ const (
 	mediumBytes, largeBytes, transferBytes = 700_000, 20_000_000, 200 << 20
 	largeBacklog                           = 100_000
 	progressBytes                          = 1000
-	// commandDivisor shortens the series of the command line, which starts a process for each call.
+	// commandDivisor shortens the series of the command line, where it starts the program for each call.
 	commandDivisor = 20
 )
 
@@ -50,7 +49,7 @@ var operations = []operation{
 
 // Calls measures each operation through each interface.
 func (b *Benchmark) Calls(ctx context.Context) (string, error) {
-	rows := [][]string{append([]string{"One call, ms (the caller's CPU time)"}, interfaces...)}
+	rows := [][]string{append([]string{"One call, ms (CPU time of caller + server)"}, interfaces...)}
 	var measured map[string]*samples
 	addRow := func(title string, cell func(*samples) string) {
 		row := []string{title}
@@ -87,7 +86,7 @@ func (b *Benchmark) measureOperation(ctx context.Context, o operation) (map[stri
 		for step := range interfaces {
 			via, r := interfaces[(round+step)%len(interfaces)], template
 			r.Count = o.calls
-			if via == viaCLI {
+			if via == viaCLI && (o.op != opWork || o.reports > 0) {
 				r.Count = max(o.calls/commandDivisor, min(o.calls, 2))
 			}
 			queue, err := jobs(r.Count)
@@ -95,15 +94,17 @@ func (b *Benchmark) measureOperation(ctx context.Context, o operation) (map[stri
 				return nil, err
 			}
 			r.URL, r.Queue, r.IDs = queue.URL, queue.Queue, queue.IDs
-			began := time.Now()
-			out, err := b.call(via, r, want)
-			if err != nil {
-				return nil, err
-			}
 			if round == 0 {
 				measured[via] = &samples{}
 			}
-			measured[via].add(time.Since(began), out.CPU, r.Count)
+			var out reply
+			err = b.sample(measured[via], r.Count, func() (_ float64, err error) {
+				out, err = b.call(via, r, want)
+				return out.CPU, err
+			})
+			if err != nil {
+				return nil, err
+			}
 			if err := b.verifyEffect(r, out, size); err != nil {
 				return nil, fmt.Errorf("after %s through %s: %w", r.Op, via, err)
 			}

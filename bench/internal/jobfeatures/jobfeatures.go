@@ -17,6 +17,7 @@ import (
 
 	"github.com/spillway-mq/spillway/bench/internal/driver"
 	"github.com/spillway-mq/spillway/bench/internal/peer"
+	"github.com/spillway-mq/spillway/bench/internal/process"
 	"github.com/spillway-mq/spillway/bench/internal/result"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/tests/support/sdkworker"
@@ -169,17 +170,30 @@ func (b *Benchmark) writeFile(content []byte) (string, error) {
 	return path, os.WriteFile(path, content, 0o600)
 }
 
-// samples has the seconds of each round.
-type samples struct{ elapsed, cpu []float64 }
+// samples has the seconds of a call in each round.
+type samples struct{ elapsed, cpu, serverCPU []float64 }
 
-func (s *samples) add(elapsed time.Duration, cpu float64, calls int) {
-	s.elapsed = append(s.elapsed, elapsed.Seconds()/float64(calls))
+// sample times a series of calls, which returns its caller's CPU seconds.
+func (b *Benchmark) sample(s *samples, calls int, series func() (float64, error)) error {
+	before, err := process.ExactCPU(b.server.Pids[0])
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	cpu, err := series()
+	if err != nil {
+		return err
+	}
+	s.elapsed = append(s.elapsed, time.Since(began).Seconds()/float64(calls))
 	s.cpu = append(s.cpu, cpu/float64(calls))
+	after, err := process.ExactCPU(b.server.Pids[0])
+	s.serverCPU = append(s.serverCPU, (after-before).Seconds()/float64(calls))
+	return err
 }
 
 // cell has the medians in milliseconds.
 func (s *samples) cell() string {
-	return fmt.Sprintf("%s (%s)", number(1000*median(s.elapsed)), number(1000*median(s.cpu)))
+	return fmt.Sprintf("%s (%s + %s)", number(1000*median(s.elapsed)), number(1000*median(s.cpu)), number(1000*median(s.serverCPU)))
 }
 
 func median(values []float64) float64 { return result.SpreadOf(slices.Clone(values)).Median }

@@ -19,6 +19,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -185,6 +187,14 @@ func Used(pids []int) (Use, error) {
 		sum.Anonymous += one.Anonymous
 	}
 	return sum, nil
+}
+
+// ExactCPU returns the CPU time of one process without its children. Unlike Used, it is not rounded to 10 ms.
+func ExactCPU(pid int) (time.Duration, error) {
+	// This is the clock that clock_getcpuclockid returns.
+	var used unix.Timespec
+	err := unix.ClockGettime(^int32(pid)<<3|2, &used)
+	return time.Duration(used.Nano()), err
 }
 
 // ChildrenCPU returns the CPU time of the running children of the processes, which Used does not include.
