@@ -409,7 +409,7 @@ test-packaging: ## run the container image (in a chroot if there is no engine) a
 .PHONY: test-bench
 test-bench: need-node ## test the bench module, with a short run of Spillway, NATS, the queues on PostgreSQL, the job queues, their features and the transfers
 	@tools/peers nats bullmq celery
-	@tools/clients
+	@tools/clients smoke
 	@tools/servers postgresql minio redis
 	@cd bench && go test -tags peers,postgres -count=1 -timeout 10m $(TESTFLAGS) ./...
 
