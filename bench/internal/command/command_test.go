@@ -201,7 +201,7 @@ func TestRunsOfDifferentCommitsAreNotMixed(t *testing.T) {
 
 func TestArguments(t *testing.T) {
 	cases := map[string][]string{
-		"run, page, fleet, fanout, steady, suite or list": nil, "no command": {"walk"}, "--pairs": {"run", "--pairs", "0"}, "no \"x\"": {"run", "--peers", "x"},
+		"specify a command: run, page, ": nil, "no command": {"walk"}, "--pairs": {"run", "--pairs", "0"}, "no \"x\"": {"run", "--peers", "x"},
 		"no \"y\"": {"run", "--workloads", "y"}, "one --peer": {"one", "--peer", "spillway,nats"}, "follow": {"list", "more"},
 		"no series": {"page", "--series", "z"}, "--subscribers": {"fanout", "--subscribers", "9"},
 	}
