@@ -275,7 +275,7 @@ vet: ## run go vet
 	@go vet -tags postgres $(postgres_packages)
 	@go vet -tags clients,moreclients,postgres ./tests/external/clients ./tests/external/duckdb ./tests/compat
 	@go vet -tags release,packaging,postgres ./tests/external/packaging
-	@go vet -tags browser ./tests/external/console ./tools/site
+	@go vet -tags browser,postgres ./tests/external/console ./tools/site
 	@cd bench && go vet -tags peers,postgres ./...
 
 .PHONY: lint
@@ -362,8 +362,9 @@ test-postgres: ## test on real PostgreSQL, PgBouncer, nginx and S3-compatible se
 	exit $$status
 
 .PHONY: test-console
-test-console: console-check docs ## lint and type-check the web console, and test it and the manual's site in Chromium
-	@go test -tags browser -count=1 -timeout 15m $(TESTFLAGS) ./tests/external/console ./tools/site
+test-console: console-check docs ## lint and type-check the web console, and test it and the manual's site in Chromium (needs micromamba or conda)
+	@tools/servers postgresql minio
+	@go test -tags browser,postgres -count=1 -timeout 15m $(TESTFLAGS) ./tests/external/console ./tools/site
 
 .PHONY: test-s3
 test-s3: ## run the S3 driver's conformance suite against versitygw and LocalStack, and a server on LocalStack's S3 (needs Python)

@@ -3,7 +3,7 @@ import { useEffect, useLayoutEffect } from "preact/hooks";
 import * as api from "./api/routes";
 import type { Identity } from "./api/types";
 import { sentence } from "./lib/format";
-import { interval, outages, paused, reloadAll, usePolling } from "./lib/polling";
+import { interval, type Loaded, outages, paused, reloadAll, usePolling } from "./lib/polling";
 import { navigate, useRoute } from "./lib/router";
 import { grantsOf, identity, token } from "./lib/session";
 import { useStore } from "./lib/store";
@@ -14,6 +14,7 @@ import { DialogHost } from "./ui/dialog";
 import { Icon } from "./ui/icons";
 import { Async, PageHeader } from "./ui/layout";
 import { Text } from "./ui/text";
+import { JobQueueView } from "./views/job-queue";
 import { Login } from "./views/login";
 import { NotFound } from "./views/not-found";
 import { Overview } from "./views/overview";
@@ -40,7 +41,7 @@ export function App() {
       <TopBar caller={caller} />
       <main tabIndex={-1} class="stack loose">
         <OutageBanner />
-        {caller === null && <Login error={currentToken ? loaded.error : undefined} />}
+        {caller === null && <Login refusal={currentToken ? refusalOf(loaded) : undefined} />}
         {caller === undefined && (
           <>
             <PageHeader title="Connecting" />
@@ -53,6 +54,12 @@ export function App() {
       </main>
     </>
   );
+}
+
+/** Explains why the sign-in is shown although there is a token. */
+function refusalOf({ data, error }: Loaded<Identity>) {
+  if (error?.status === 401) return "The server did not accept the token.";
+  return data && "The server no longer accepts your token. It may have been revoked or replaced.";
 }
 
 function CurrentView() {
@@ -70,6 +77,7 @@ function CurrentView() {
 
   if (!kind) return <Overview />;
   if (kind === "servers" && !topic) return <Servers />;
+  if (kind === "job-queues" && topic) return <JobQueueView key={view} name={topic} tab={rest[0]} />;
   if (!topic || (kind !== "topics" && kind !== "queues")) return <NotFound />;
   if (subscription) return <SubscriptionView key={view} topic={topic} name={subscription} tab={rest[kind === "queues" ? 0 : 2]} />;
   return <TopicView key={view} name={topic} tab={rest[0]} />;

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { bytes, duration } from "../src/lib/format";
+import { bytes, duration, exactDuration, exactSize } from "../src/lib/format";
 import { indentJson } from "../src/lib/json";
 import { command, quote } from "../src/lib/shell";
 import { sparklinePoints } from "../src/lib/sparkline";
@@ -67,6 +67,12 @@ test("invisible characters are shown as code points", () => {
   assert.equal("a\u202eb\u200b\r\n\té".replace(invisible, codePoints), "a‹U+202E›b‹U+200B›‹U+000D›\n\té");
 });
 
+test("joiners are shown only where the spelling has none", () => {
+  for (const text of ["می\u200cروم", "क्\u200dष", "👩🏽\u200d💻", "❤\ufe0f\u200d🔥", "1\ufe0f\u20e3"])
+    assert.equal(text.replace(invisible, codePoints), text);
+  assert.equal("ad\u200dmin 1\ufe0f م\u200c\u200c".replace(invisible, codePoints), "ad‹U+200D›min 1‹U+FE0F› م\u200c‹U+200C›");
+});
+
 test("decoding keeps a byte order mark, and rejects invalid UTF-8", () => {
   assert.equal(decodeText(bytesOf("\ufeffa")), "\ufeffa");
   assert.equal(decodeText(bytesOf(undefined, "Yf8=")), undefined);
@@ -81,6 +87,12 @@ test("a hex dump shows offsets, bytes and ASCII", () => {
 test("durations and sizes use readable units", () => {
   assert.deepEqual([0, 0.25, 59.6, 3605, 7500, 90_000].map(duration), ["0s", "250ms", "1m", "1h", "2h 5m", "1d 1h"]);
   assert.deepEqual([0, 1023, 1536, 1 << 20].map(bytes), ["0 B", "1023 B", "1.5 KiB", "1 MiB"]);
+});
+
+test("settings are not rounded", () => {
+  const durations = { "0s": 0, "250ms": 0.25, "1.5s": 1.5, "1m30s": 90, "1h": 3600, "1h0m1s": 3601, "24h30m": 88_200, "7d": 604_800 };
+  for (const [text, seconds] of Object.entries(durations)) assert.equal(exactDuration(seconds), text);
+  assert.deepEqual([1500, 65_536, 1e11, 2 ** 30].map(exactSize), ["1500B", "64KiB", "100GB", "1GiB"]);
 });
 
 test("a small chart shows the growth of a large backlog, and no past that it has not seen", () => {

@@ -97,6 +97,7 @@ export function CreateQueue() {
   const [fields, bind] = useFields({ ...deliveryDefaults, days: "4" });
   const { name, deadLetters } = fields;
   const fifo = name.endsWith(".fifo");
+  const mixesKinds = deadLetters !== "" && deadLetters.endsWith(".fifo") !== fifo;
   const topic: TopicConfig = {
     attributes: { "created-by": api.queueSubscription },
     retention: { age: Number(fields.days) * day, consumed: 3600 },
@@ -105,11 +106,11 @@ export function CreateQueue() {
   const subscription = { ...deliveryConfig({ ...fields, ordering: fifo ? "key" : "" }), max_in_flight: 120_000, fair: true };
 
   async function perform() {
+    if (mixesKinds) throw new Error("Both queues must be FIFO queues, or both standard queues.");
     if (deadLetters) {
-      const target = await api.getSubscription(deadLetters, api.queueSubscription).catch((error) => {
+      await api.getSubscription(deadLetters, api.queueSubscription).catch((error) => {
         throw error.status === 404 ? new Error(`There is no queue named ${deadLetters}. Create the dead-letter queue first.`) : error;
       });
-      if ((target.config.ordering === "key") !== fifo) throw new Error("Both queues must be FIFO queues, or both standard queues.");
     }
     // Both requests are idempotent, so submitting again completes a queue whose second request failed.
     await api.createTopic(name, topic);
@@ -117,7 +118,10 @@ export function CreateQueue() {
     navigate(subscriptionHref(name, api.queueSubscription));
   }
 
-  const line = `${topicCommand(name, topic)} &&\n${subscriptionCommand(name, api.queueSubscription, subscription)}`;
+  // As the button does, the command creates nothing unless the dead-letter queue exists.
+  const check = deadLetters && `${command("subscription show", [deadLetters, api.queueSubscription])} >/dev/null`;
+  const steps = [check, topicCommand(name, topic), subscriptionCommand(name, api.queueSubscription, subscription)];
+  const line = mixesKinds ? "" : steps.filter(Boolean).join(" &&\n");
   const hint = "Up to 80 letters, digits, hyphens and underscores. End the name with .fifo for a FIFO queue.";
   return (
     <ActionDialog title="Create an SQS queue" confirm="Create queue" command={line} perform={perform}>

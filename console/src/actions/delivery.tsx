@@ -65,10 +65,20 @@ export function PurgeButton(target: Target) {
 
 async function purgeEffect({ topic, subscription }: Target) {
   if (subscription) {
-    const { skipped, in_flight, delayed, upper_bound } = await api.dryRunSubscription(topic, subscription, { purge: true });
+    const effect = await api.dryRunSubscription(topic, subscription, { purge: true });
+    const { skipped, in_flight, delayed, topic_delayed = 0 } = effect;
+    const bound = effect.topic_delayed_more ? "more than " : effect.upper_bound ? "up to " : "";
+    const details = `${count(skipped - in_flight - delayed)} ready, ${count(in_flight)} in flight and ${count(delayed)} waiting for a retry`;
+    if (effect.deletes) {
+      return {
+        amount: `This deletes ${bound}${plural(skipped + topic_delayed, "message")}`,
+        details: `${count(topic_delayed)} delayed, ${details}`,
+        rest: "It is the same as PurgeQueue in SQS, and cannot be undone.",
+      };
+    }
     return {
-      amount: `This skips ${upper_bound ? "up to " : ""}${plural(skipped, "message")}`,
-      details: `${count(skipped - in_flight - delayed)} ready, ${count(in_flight)} in flight and ${count(delayed)} waiting for a retry`,
+      amount: `This skips ${bound}${plural(skipped, "message")}`,
+      details,
       rest: "The topic keeps the messages, and other subscriptions still receive them. Delayed messages are delivered when they are due.",
     };
   }

@@ -3,11 +3,11 @@ import { useMemo, useState } from "preact/hooks";
 import { ApiError } from "../api/request";
 import * as api from "../api/routes";
 import type { Message, NewMessage } from "../api/types";
-import { duration, relativeTime, zonedTime } from "../lib/format";
+import { exactDuration, relativeTime, zonedTime } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
 import { navigate, topicHref, withQuery } from "../lib/router";
 import { can } from "../lib/session";
-import { command, pairs, seconds } from "../lib/shell";
+import { command, commandWithBody, pairs, seconds } from "../lib/shell";
 import { hex } from "../lib/text";
 import { notify } from "../lib/toasts";
 import { ActionButton, ActionDialog } from "../ui/dialog";
@@ -44,6 +44,7 @@ export function SendMessage({ topic, original }: { topic: string; original?: Mes
   );
   const config = usePolling([topic], () => api.getTopic(topic), interval.never).data?.config;
   const allowsDelay = config?.delays === "allowed" || Boolean(config?.default_delay);
+  const fifo = topic.endsWith(".fifo") && config?.attributes?.["created-by"] === api.queueSubscription;
   // Submitting the same message again after a lost response must not store it twice.
   const idempotencyKey = useMemo(() => hex(crypto.getRandomValues(new Uint8Array(16))).replaceAll(" ", ""), [key, body, delay, rows]);
 
@@ -57,25 +58,25 @@ export function SendMessage({ topic, original }: { topic: string; original?: Mes
     for (const warning of result.warnings ?? []) notify(warning, "warning");
   }
 
-  const flags = { "key-value": key || undefined, header: pairs(Object.fromEntries(rows)), delay: seconds(optionalNumber(delay)), body };
+  const flags = { "key-value": key || undefined, header: pairs(Object.fromEntries(rows)), delay: seconds(optionalNumber(delay)) };
   return (
     <ActionDialog
       title={`Send a message to ${topic}`}
       confirm="Send"
-      command={namesFitFlag(rows) ? command("produce", [topic], flags) : ""}
+      command={namesFitFlag(rows) ? commandWithBody("produce", [topic], flags, body, { format: "raw" }) : ""}
       perform={perform}
     >
       {original && <p>This sends a new message, which every subscription of {topic} receives. The original stays where it is.</p>}
       <Field label="Body" type="multiline" {...bind("body")} />
       <div class="field-row">
-        <Field label="Key" placeholder="None" hint="The message group ID in SQS." {...bind("key")} />
+        <Field label="Key" required={fifo} placeholder={fifo ? undefined : "None"} hint="The message group ID in SQS." {...bind("key")} />
         <Field
           label="Delay in seconds"
           type="number"
           min={0}
           max={config?.max_delay}
           disabled={!allowsDelay}
-          hint={config && (allowsDelay ? `At most ${duration(config.max_delay ?? 0)}.` : "This topic ignores delays.")}
+          hint={config && (allowsDelay ? `At most ${exactDuration(config.max_delay ?? 0)}.` : "This topic ignores delays.")}
           {...bind("delay")}
         />
       </div>
@@ -115,8 +116,8 @@ export function EditDelayed({ topic, id, message }: DelayedProps) {
 
   // No flag removes all headers.
   const expressible = !editedRows || (editedRows.length > 0 && namesFitFlag(editedRows));
-  const flags = { delay: seconds(patch.delay), header: pairs(patch.headers), body: patch.body, "if-version": message.version };
-  const line = expressible ? command("delayed edit", [topic, id], flags) : "";
+  const flags = { delay: seconds(patch.delay), header: pairs(patch.headers), "if-version": message.version };
+  const line = expressible ? commandWithBody("delayed edit", [topic, id], flags, patch.body, { "body-file": "-" }) : "";
   const visibleAt = createdAt + Number(delay) * 1000;
   const delayHint =
     Number(delay) === 0

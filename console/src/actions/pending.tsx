@@ -35,7 +35,7 @@ const actions: Record<PendingAction, { verb: string; does: string; did: string; 
     verb: "Skip",
     does: "skips",
     did: "Skipped",
-    effect: "A skipped message counts as acknowledged, and is not delivered again.",
+    effect: "A skipped message is not delivered again. It counts as acknowledged, or in a job queue as cancelled.",
   },
 };
 
@@ -44,14 +44,16 @@ interface Props {
   /** The message to act on. Without one, the action applies to all pending messages, or to all in the given state. */
   message?: PendingMessage;
   state?: PendingState;
+  /** An action that the view offers in another way. */
+  without?: PendingAction;
 }
 
-export function PendingButtons({ subscription, message, state = message?.state }: Props) {
+export function PendingButtons({ subscription, message, state = message?.state, without }: Props) {
   if (state === "ready") return null;
   const { in_flight, delayed } = subscription.status;
   const applicable = (Object.keys(actions) as PendingAction[]).filter((action) => {
     const { only = state } = actions[action];
-    if (state && only !== state) return false;
+    if (action === without || (state && only !== state)) return false;
     if (finishes(action) && !canRemoveMessages(subscription.topic)) return false;
     if (action === "dead_letter" && !subscription.config.dead_letter_topic) return false;
     // A message whose backoff has ended counts as ready, but can still be skipped or dead-lettered.
@@ -90,9 +92,9 @@ const finishes = (action: PendingAction) => action === "skip" || action === "dea
 
 /**
  * Narrows a request that would finish all pending messages, which would include those that healthy consumers claim
- * before the user confirms. It selects the messages that are pending now, or if they are too many, those in one state.
+ * before the user confirms. It selects the messages that are pending now, or if they are too many, all in the fallback state.
  */
-async function narrow(topic: string, name: string, request: PendingRequest): Promise<PendingRequest> {
+async function narrow(topic: string, name: string, request: PendingRequest, fallback: PendingRequest["state"]): Promise<PendingRequest> {
   const { action, all, state } = request;
   if (!all || !finishes(action)) return request;
   const ids: string[] = [];
@@ -103,13 +105,14 @@ async function narrow(topic: string, name: string, request: PendingRequest): Pro
     cursor = page.next_cursor;
     if (!cursor) break;
   }
-  return cursor || ids.length === 0 || ids.length > maxIds ? { action, all, state: state ?? "waiting" } : { action, ids, state };
+  return cursor || ids.length === 0 || ids.length > maxIds ? { action, all, state: state ?? fallback } : { action, ids, state };
 }
 
-function ChangePending({ subscription: { topic, name }, wanted }: { subscription: Subscription; wanted: PendingRequest }) {
+function ChangePending({ subscription: { topic, name, status }, wanted }: { subscription: Subscription; wanted: PendingRequest }) {
   const { action } = wanted;
   const { verb, does, did, effect } = actions[action];
   const [progress, setProgress] = useState(0);
+  const fallback = status.delayed === 0 && status.in_flight > maxIds ? "in_flight" : "waiting";
   const narrowed = useRef<PendingRequest>(undefined);
 
   async function run(request: PendingRequest, dryRun: boolean) {
@@ -124,12 +127,12 @@ function ChangePending({ subscription: { topic, name }, wanted }: { subscription
   const preview = usePolling(
     [topic, name, wanted],
     async () => {
-      narrowed.current ??= await narrow(topic, name, wanted);
+      narrowed.current ??= await narrow(topic, name, wanted, fallback);
       return run(narrowed.current, true);
     },
     interval.slow,
   );
-  const request = narrowed.current ?? { ...wanted, state: wanted.all && finishes(action) ? (wanted.state ?? "waiting") : wanted.state };
+  const request = narrowed.current ?? { ...wanted, state: wanted.all && finishes(action) ? (wanted.state ?? fallback) : wanted.state };
 
   async function perform() {
     const { changed, unchanged } = await run(request, false);
@@ -159,12 +162,13 @@ function ChangePending({ subscription: { topic, name }, wanted }: { subscription
                 This {does} {next_cursor && "at least "}
                 {plural(changed, "message")}.
               </strong>{" "}
-              {changed === 0 && unchanged?.[0] ? sentence(unchanged[0].reason) : effect}
+              {changed > 0 || next_cursor ? effect : sentence(unchanged?.[0]?.reason ?? "No message is in that state any more.")}
             </p>
-            {request.all && (
+            {request.all && changed > 0 && (
               <p>
                 It applies to all messages that are {(request.state ?? actions[action].only)?.replace("_", " ")} when you confirm, including
-                later ones.
+                later ones.{" "}
+                {request.state !== wanted.state && `For more than ${plural(maxIds, "message")}, an action covers one state at a time.`}
               </p>
             )}
             {finishes(action) && request.state !== "waiting" && (

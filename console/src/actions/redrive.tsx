@@ -1,9 +1,8 @@
 // Starts and cancels redrives and discards, and shows their progress.
-import { useEffect, useRef } from "preact/hooks";
 import * as api from "../api/routes";
 import type { Redrive, RedriveEffect, RedriveRequest } from "../api/types";
 import { count, plural } from "../lib/format";
-import { interval, reloadAll, usePolling } from "../lib/polling";
+import { interval, reloadAll, useChange, usePolling } from "../lib/polling";
 import { navigate, withQuery } from "../lib/router";
 import { canRemoveMessages } from "../lib/session";
 import { command } from "../lib/shell";
@@ -97,7 +96,16 @@ function StartRedrive({ topic, request }: StartProps) {
     "source-topic": headers?.[api.deadLetterHeader.topic],
     "source-subscription": headers?.[api.deadLetterHeader.subscription],
   };
-  const line = command(kindOf(request), [topic], { subscription, reason, pattern, search, id: ids, ...source, rate });
+  const line = command(kindOf(request), [topic], {
+    subscription,
+    reason,
+    pattern,
+    search,
+    id: ids,
+    ...source,
+    rate,
+    "up-to": ids ? undefined : counted.data?.up_to,
+  });
   return (
     <ActionDialog
       title={`${verb} from ${topic}?`}
@@ -131,6 +139,12 @@ function StartRedrive({ topic, request }: StartProps) {
 const kindOf = ({ discard }: { discard?: boolean }) => (discard ? "discard" : "redrive");
 const outcomeOf = ({ discard }: Redrive) => (discard ? "discarded" : "moved");
 const processed = ({ moved, discarded = 0 }: Redrive) => moved + discarded;
+
+/** The server returns each condition on a header as a list of values. */
+function sourceOf({ filter }: Redrive) {
+  const selected = (header: string) => filter?.headers?.[header]?.toString();
+  return { topic: selected(api.deadLetterHeader.topic), name: selected(api.deadLetterHeader.subscription) };
+}
 
 function selectionOf({ filter }: Redrive) {
   const parts = [...(filter?.ids ?? []), filter?.reason, filter?.pattern, filter?.search && `containing "${filter.search}"`];
@@ -180,16 +194,22 @@ function Progress({ redrive }: { redrive: Redrive }) {
   );
 }
 
-/** Lists the latest redrives of a dead-letter topic, if there are any. */
-export function Redrives({ topic }: { topic: string }) {
-  const redrives = usePolling([topic], () => api.listRedrives(topic)).data?.redrives;
-  // The lists of dead letters are too costly to poll, so they are reloaded when a redrive ends.
-  const finished = redrives?.flatMap((redrive) => (redrive.state === "running" ? [] : [redrive.id])).join();
-  const before = useRef(finished);
-  useEffect(() => {
-    if (before.current !== undefined && before.current !== finished) reloadAll();
-    before.current = finished;
-  }, [finished]);
+const shownRedrives = 3;
+
+/** Lists the latest redrives of a dead-letter topic, if there are any. With a source, it omits those that select another one. */
+export function Redrives({ topic, source }: { topic: string; source?: { topic: string; name: string } }) {
+  const concernsSource = (redrive: Redrive) => {
+    const selected = sourceOf(redrive);
+    return !source || ((selected.topic ?? source.topic) === source.topic && (selected.name ?? source.name) === source.name);
+  };
+  const redrives = usePolling([topic], () => api.listRedrives(topic))
+    .data?.redrives.filter(concernsSource)
+    .slice(0, shownRedrives);
+  // The end of a redrive changes the lists, the counts and the diagnosis.
+  useChange(
+    redrives?.filter((redrive) => redrive.state !== "running").map((redrive) => redrive.id),
+    reloadAll,
+  );
 
   if (!redrives?.length) return null;
   return (
@@ -202,6 +222,11 @@ export function Redrives({ topic }: { topic: string }) {
           { label: "State", cell: ({ state }) => <Badge tone={states[state][1]}>{states[state][0]}</Badge> },
           { label: "Started", cell: (redrive) => <Time value={redrive.created_at} /> },
           { label: "Progress", kind: "main", cell: (redrive) => <Progress redrive={redrive} /> },
+          {
+            label: "Source",
+            kind: "short",
+            cell: (redrive) => <Code value={Object.values(sourceOf(redrive)).filter(Boolean).join(" / ") || "All"} />,
+          },
           {
             label: "Selection",
             kind: "clip",

@@ -26,3 +26,10 @@ export async function loadPatterns(topic: string, query: Query, pages: number) {
   const groups = [...merged.values()].sort((a, b) => b.messages - a.messages);
   return { groups, messages: groups.reduce((total, group) => total + group.messages, 0), examined, more: Boolean(cursor) };
 }
+
+/** Returns a value that changes when dead letters arrive or leave. It costs much less than reading them. */
+export async function loadVersion(topic: string, subscription?: string) {
+  const { messages, newest_at } = await api.getTopic(topic);
+  const status = subscription ? (await api.getSubscription(topic, subscription)).status : undefined;
+  return [messages.stored, newest_at, status && status.ready + status.in_flight + status.delayed];
+}

@@ -27,6 +27,8 @@ interface Options {
   query?: Query;
   body?: unknown;
   headers?: Record<string, string>;
+  /** Keeps each integer that JavaScript would round as raw JSON, which only JSON.stringify can read. */
+  exact?: boolean;
 }
 
 /** Encodes the parameters that have a value, with a leading "?" if there are any. */
@@ -51,7 +53,11 @@ export async function create(path: string[], body: unknown): Promise<boolean> {
   return (await send("PUT", path, { body })).status === 201;
 }
 
-async function send(method: string, path: string[], { query, body, headers }: Options = {}): Promise<{ status: number; json: unknown }> {
+async function send(
+  method: string,
+  path: string[],
+  { query, body, headers, exact }: Options = {},
+): Promise<{ status: number; json: unknown }> {
   const url = apiUrl(path, query);
   const sentToken = token.value;
   let response: Response;
@@ -78,11 +84,13 @@ async function send(method: string, path: string[], { query, body, headers }: Op
   setServerTime(Date.parse(response.headers.get("Date") ?? ""));
   if (response.status === 401 && sentToken === token.value) identity.set(null);
 
-  const json = parseResponse(text);
+  const json = parseResponse(text, exact);
   if (response.status === 413 && !json?.error) {
     throw new ApiError(413, "A proxy refused the request as too large. Raise its limit (client_max_body_size in nginx).");
   }
-  if (!response.ok) throw new ApiError(response.status, json?.error?.message ?? `The server responded with status ${response.status}.`);
+  // The advice to use PATCH is for programs.
+  const message = json?.error?.message.replace(/; use PATCH.*/s, "");
+  if (!response.ok) throw new ApiError(response.status, message ?? `The server responded with status ${response.status}.`);
   if (!json) throw new ApiError(502, "The response is not from a Spillway server. If a proxy asks you to sign in, reload the page.");
   const warning = response.headers.get("Spillway-Warning");
   if (warning && method !== "GET") notify(warning, "warning");
@@ -90,10 +98,14 @@ async function send(method: string, path: string[], { query, body, headers }: Op
 }
 
 /** Message bodies are strings inside the response, so parsing it leaves them unchanged. */
-function parseResponse(text: string): { error?: ErrorBody } | undefined {
+function parseResponse(text: string, exact = false): { error?: ErrorBody } | undefined {
   try {
-    return text ? JSON.parse(text) : {};
+    return text ? JSON.parse(text, exact ? keepLargeInteger : undefined) : {};
   } catch {
     return undefined;
   }
+}
+
+function keepLargeInteger(_: string, value: unknown, context?: { source?: string }) {
+  return Number.isInteger(value) && !Number.isSafeInteger(value) && context?.source ? JSON.rawJSON(context.source) : value;
 }

@@ -5,6 +5,9 @@ import type * as T from "./types";
 /** The subscription that makes a topic an SQS queue. */
 export const queueSubscription = "sqs";
 
+/** The subscription that runs the jobs of a job queue. */
+export const jobQueueSubscription = "workers";
+
 /** The headers that the server adds to a dead letter. */
 export const deadLetterHeader = {
   reason: "spillway-dead-letter-reason",
@@ -16,10 +19,15 @@ export const deadLetterHeader = {
   snsTopic: "sqs:sns-topic",
 };
 
+/** The headers with which a result names its job. */
+export const resultHeader = { topic: "spillway-result-source-topic", id: "spillway-result-source-id" };
+
 /** Lists show only the beginning of each body. */
 const preview = { body_bytes: 200, limit: 50 };
 
 const get = <R>(path: string[], query?: Query) => request<R>("GET", path, { query });
+/** The progress of a job is JSON that its handler wrote. */
+const getWithProgress = <R>(path: string[], query?: Query) => request<R>("GET", path, { query, exact: true });
 const at = (topic: string, ...rest: string[]) => ["topics", topic, ...rest];
 /** The path of a topic, or of its subscription if one is given. */
 const target = (topic: string, subscription?: string) => (subscription ? at(topic, "subscriptions", subscription) : at(topic));
@@ -46,7 +54,7 @@ export const createSubscription = (topic: string, name: string, body: T.Subscrip
 export const updateSubscription = (topic: string, name: string, body: T.SubscriptionPatch) =>
   request("PATCH", at(topic, "subscriptions", name), { body });
 export const listPending = (topic: string, name: string, query: Query) =>
-  get<T.Page & { messages: T.PendingMessage[] }>([...target(topic, name), "pending"], { limit: 25, ...query });
+  getWithProgress<T.Page & { messages: T.PendingMessage[] }>([...target(topic, name), "pending"], { limit: 25, ...query });
 export const changePending = (topic: string, name: string, body: T.PendingRequest) =>
   request<T.PendingResult>("POST", [...target(topic, name), "pending"], { body });
 
@@ -64,12 +72,22 @@ export const dryRunSubscription = (topic: string, name: string, body: T.Subscrip
 
 export const peek = (topic: string, query: Query) => get<T.MessageList>(at(topic, "messages"), { ...preview, ...query });
 export const getMessage = (topic: string, id: string, body_bytes: number) => get<T.Message>(at(topic, "messages", id), { body_bytes });
+/** A message ID has two parts, and the ID of a delayed message has three. */
+export const isDelayedId = (id: string) => id.split("-").length > 2;
+export const getDownload = (topic: string, id: string) =>
+  get<T.Message>(at(topic, isDelayedId(id) ? "delayed" : "messages", id), { download: "true" });
 export const getMessageStatus = (topic: string, name: string, id: string) => get<T.MessageStatus>([...target(topic, name), "messages", id]);
 export const produce = (topic: string, message: T.NewMessage, idempotencyKey: string) =>
   request<{ results: [T.ProduceResult] }>("POST", at(topic, "messages"), {
     body: { messages: [message] },
     headers: { "Idempotency-Key": idempotencyKey },
   });
+
+export const getJobQueue = (topic: string) => get<T.JobQueue>(at(topic, "job-queue"));
+export const getJob = (topic: string, id: string) => getWithProgress<T.JobResult>(at(topic, "jobs", id));
+export const getResult = (topic: string, id: string, query: Query) => get<T.JobResult>(at(topic, "results", id), query);
+export const cancelJob = (topic: string, id: string) => request<T.CancelResult>("POST", at(topic, "jobs", id, "cancel"));
+export const retryJob = (topic: string, id: string) => request<T.RetryResult>("POST", at(topic, "jobs", id, "retry"));
 
 export const listDelayed = (topic: string, cursor?: string) => get<T.MessageList>(at(topic, "delayed"), { ...preview, cursor });
 export const getDelayed = (topic: string, id: string, body_bytes: number) => get<T.Message>(at(topic, "delayed", id), { body_bytes });
@@ -82,5 +100,5 @@ export const listDeadLetterReasons = (topic: string, query: Query) => get<T.Dead
 export const startRedrive = (topic: string, body: T.RedriveRequest) => request<T.Redrive>("POST", at(topic, "redrive"), { body });
 export const dryRunRedrive = (topic: string, body: T.RedriveRequest, cursor?: string) =>
   request<T.RedriveEffect>("POST", at(topic, "dead-letters", "dry-run"), { body, query: { cursor } });
-export const listRedrives = (topic: string) => get<{ redrives: T.Redrive[] }>(at(topic, "redrive"), { limit: 3 });
+export const listRedrives = (topic: string) => get<{ redrives: T.Redrive[] }>(at(topic, "redrive"), { limit: 20 });
 export const cancelRedrive = (topic: string, id: string) => request("DELETE", at(topic, "redrive", id));

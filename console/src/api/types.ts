@@ -5,6 +5,7 @@ export type * from "./schemas";
 
 export type Topic = api.TopicStatus;
 export type Subscription = api.SubscriptionStatus;
+export type JobQueue = api.JobQueueStatus;
 export type SegmentEvent = api.Event;
 export type NewMessage = api.MessageIn;
 export type DelayedPatch = Pick<NewMessage, "body" | "headers" | "delay"> & { if_version?: string };

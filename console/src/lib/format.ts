@@ -31,6 +31,23 @@ export function duration(seconds: number): string {
   return first < 0 ? "0s" : [parts[first], ...parts.slice(first + 1, first + 2).filter(nonzero)].join(" ");
 }
 
+/** Formats a setting in seconds without rounding, as the command line takes it: "7d", "24h30m" or "1.5s". */
+export function exactDuration(seconds: number): string {
+  const ms = Math.round(seconds * 1000);
+  if (ms > 0 && ms < 1000) return `${ms}ms`;
+  if (ms > 0 && ms % 86_400_000 === 0) return `${ms / 86_400_000}d`;
+  const [h, m, s] = [Math.floor(ms / 3_600_000), Math.floor(ms / 60_000) % 60, (ms % 60_000) / 1000];
+  return `${h ? `${h}h` : ""}${m || (h && s) ? `${m}m` : ""}${s || !ms ? `${s}s` : ""}`;
+}
+
+const sizeUnits = { TiB: 2 ** 40, TB: 1e12, GiB: 2 ** 30, GB: 1e9, MiB: 2 ** 20, MB: 1e6, KiB: 2 ** 10 };
+
+/** Formats a setting in bytes without rounding, as the command line takes it: "100GB", "64KiB" or "1500B". */
+export function exactSize(n: number): string {
+  const [unit, size] = Object.entries(sizeUnits).find(([, size]) => n > 0 && n % size === 0) ?? ["B", 1];
+  return `${n / size}${unit}`;
+}
+
 let clockSkew = 0;
 
 /** Corrects relative times if the browser's clock is wrong. The Date header is too coarse to correct small differences. */

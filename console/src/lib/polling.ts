@@ -25,30 +25,50 @@ export interface Loaded<T> {
   error?: ApiError;
 }
 
+export interface Polled<T> extends Loaded<T> {
+  /** Loads again now, and keeps the earlier result until then. */
+  reload: () => void;
+}
+
 /**
  * Calls load now, and again after each interval while the tab is visible and updates are not paused. The calls never
  * overlap. The key identifies what is loaded: when it changes, the earlier result is discarded.
  */
-export function usePolling<T>(key: unknown[], load: () => Promise<T>, every = interval.normal): Loaded<T> {
+export function usePolling<T>(key: unknown[], load: () => Promise<T>, every = interval.normal): Polled<T> {
   const id = JSON.stringify(key);
   const [state, setState] = useState<Loaded<T> & { id: string }>({ id });
   const latestLoad = useRef(load);
   latestLoad.current = load;
+  const loop = useRef<Loop>(undefined);
 
-  useEffect(
-    () =>
-      poll(
-        () => latestLoad.current(),
-        every,
-        (result) => setState((old) => ({ data: old.id === id ? old.data : undefined, ...result, id })),
-      ),
-    [id, every],
-  );
-  return state.id === id ? state : {};
+  useEffect(() => {
+    loop.current = poll(
+      () => latestLoad.current(),
+      every,
+      (result) => setState((old) => ({ data: old.id === id ? old.data : undefined, ...result, id })),
+    );
+    return loop.current.stop;
+  }, [id, every]);
+  return { ...(state.id === id && state), reload: () => void loop.current?.run() };
 }
 
-/** Runs the loop of usePolling until the returned function is called. */
-function poll<T>(load: () => Promise<T>, every: number, report: (result: Loaded<T>) => void): () => void {
+/** Calls react whenever a loaded value has changed. What is too costly to poll is reloaded in this way, when a cheap summary changes. */
+export function useChange(value: unknown, react: () => void) {
+  const text = JSON.stringify(value);
+  const before = useRef(text);
+  useEffect(() => {
+    if (before.current !== undefined && text !== undefined && before.current !== text) react();
+    before.current = text;
+  }, [text]);
+}
+
+interface Loop {
+  run: () => Promise<void>;
+  stop: () => void;
+}
+
+/** Runs the loop of usePolling until it is stopped. */
+function poll<T>(load: () => Promise<T>, every: number, report: (result: Loaded<T>) => void): Loop {
   let timer: number | undefined;
   let dueAt = 0;
   let failures = 0;
@@ -89,11 +109,12 @@ function poll<T>(load: () => Promise<T>, every: number, report: (result: Loaded<
   const subscriptions = [reloads.subscribe(run), paused.subscribe(schedule)];
   document.addEventListener("visibilitychange", schedule);
   void run();
-  return () => {
+  function stop() {
     stopped = true;
     clearTimeout(timer);
     setOutage(undefined);
     for (const unsubscribe of subscriptions) unsubscribe();
     document.removeEventListener("visibilitychange", schedule);
-  };
+  }
+  return { run, stop };
 }

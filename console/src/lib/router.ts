@@ -38,6 +38,9 @@ export const withQuery = (changes: Query) => `#/${route.value.path.join("/")}${q
 export const topicHref = (topic: string, tab = "", query?: Query) =>
   `#/topics/${encodeURIComponent(topic)}${tab && `/${tab}`}${queryString(query)}`;
 
+export const jobQueueHref = (queue: string, tab = "", query?: Query) =>
+  `#/job-queues/${encodeURIComponent(queue)}${tab && `/${tab}`}${queryString(query)}`;
+
 export function subscriptionHref(topic: string, name: string, tab = ""): string {
   const base =
     name === queueSubscription ? `#/queues/${encodeURIComponent(topic)}` : topicHref(topic, `subscriptions/${encodeURIComponent(name)}`);

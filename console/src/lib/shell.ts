@@ -32,6 +32,16 @@ export function command(name: string, args: (string | undefined)[], flags: Flags
   return ["spillway", name, ...words].join(" ");
 }
 
+/** Linux limits an argument to 128 KiB, and a character takes up to three bytes. */
+const maxArgumentLength = 40_000;
+
+/** Adds a body to a command. A long one comes from the shell's own printf, and the flags in fromInput make the command read it. */
+export function commandWithBody(name: string, args: string[], flags: Flags, body: string | undefined, fromInput: Flags): string {
+  if (body === undefined || body.length <= maxArgumentLength || body.includes("\0")) return command(name, args, { ...flags, body });
+  const line = command(name, args, { ...flags, ...fromInput });
+  return line && `printf %s ${quote(body)} |\n${line}`;
+}
+
 /** Formats a map as the values of a repeated NAME=VALUE flag. */
 export const pairs = (map: Record<string, string> = {}) => Object.entries(map).map(([name, value]) => `${name}=${value}`);
 

@@ -1,6 +1,6 @@
 // The dialog in which every action is described, confirmed and performed.
-import type { ComponentChildren, VNode } from "preact";
-import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { type ComponentChildren, createContext, type VNode } from "preact";
+import { useContext, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { reloadAll } from "../lib/polling";
 import { route } from "../lib/router";
 import { can, type TopicName } from "../lib/session";
@@ -16,6 +16,9 @@ route.subscribe(() => current.set(null));
 
 export const DialogHost = () => useStore(current);
 
+/** Hides all actions in a part of the page. */
+export const ReadOnly = createContext(false);
+
 interface ActionButtonProps {
   /** The operationId that the action needs for the topic. Without that right there is no button. */
   needs: string;
@@ -30,7 +33,7 @@ interface ActionButtonProps {
 }
 
 export function ActionButton({ needs, topic, dialog, label, ...rest }: ActionButtonProps) {
-  return can(needs, topic) ? <Button aria-label={label} onClick={() => current.set(dialog)} {...rest} /> : null;
+  return !useContext(ReadOnly) && can(needs, topic) ? <Button aria-label={label} onClick={() => current.set(dialog)} {...rest} /> : null;
 }
 
 interface DialogProps {

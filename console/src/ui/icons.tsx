@@ -7,6 +7,7 @@ const paths = {
   clock: `${circle}M8 4.8V8l2.2 1.4`,
   close: "m4 4 8 8M12 4l-8 8",
   copy: "M6 6h7.5v7.5H6zM3.8 10H2.5V2.5H10v1.3",
+  download: "M8 2.5v8M4.5 7.5 8 11l3.5-3.5M3 13.5h10",
   error: `${circle}M8 4.8v3.7M8 11v.01`,
   inbox: "M2 9l2-6h8l2 6v4H2zM2 9h3.5l1 1.7h3l1-1.7H14",
   lock: "M3.5 7h9v6.5h-9zM5.5 7V5a2.5 2.5 0 0 1 5 0v2",

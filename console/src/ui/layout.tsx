@@ -131,8 +131,16 @@ function Failure({ error }: { error: ApiError }) {
   );
 }
 
+interface AsyncProps<T> {
+  of: Loaded<T>;
+  /** Replaces the general advice if the resource does not exist. */
+  missing?: ComponentChildren;
+  children: (data: T) => ComponentChildren;
+}
+
 /** Renders loaded data, or a placeholder or an error in its place. Earlier data stays unless it is gone or forbidden now. */
-export function Async<T>({ of: { data, error }, children }: { of: Loaded<T>; children: (data: T) => ComponentChildren }) {
+export function Async<T>({ of: { data, error }, missing, children }: AsyncProps<T>) {
+  if (error?.status === 404 && missing) return missing;
   if (error && (data === undefined || error.status === 404 || error.status === 403)) return <Failure error={error} />;
   if (data === undefined) {
     return (

@@ -3,8 +3,11 @@ import type { ComponentChildren } from "preact";
 export interface Column<T> {
   label: string;
   cell: (row: T) => ComponentChildren;
-  /** "main" takes the remaining width, "clip" does so on one line, and "optional" is hidden on narrow screens. */
-  kind?: "main" | "clip" | "number" | "optional" | "actions";
+  /**
+   * "main" takes the remaining width, and "clip" does so on one line. "short" is for keys and names, which are cut off when the room
+   * runs out, and "wrap" then takes a second line. "optional" is hidden on narrow screens.
+   */
+  kind?: "main" | "clip" | "short" | "wrap" | "number" | "optional" | "actions";
   hint?: string;
   /** The name of the order that the column's heading selects. The largest value comes first, unless ascending is set. */
   sort?: string;

@@ -1,7 +1,7 @@
 // Displays values. Everything that users or their programs wrote goes through Text.
 import type { Keyed } from "../api/types";
 import { compact, count, relativeTime, zonedTime } from "../lib/format";
-import { bytesOf, codePoints, hex, invisible } from "../lib/text";
+import { bytesOf, codePoints, hex, invisible, tooltip } from "../lib/text";
 
 /** Beyond this many marks, they are plain text, because an element for each would make the page slow. */
 const maxMarks = 1000;
@@ -15,10 +15,11 @@ export function Text({ value }: { value: string }) {
 
 export const None = () => <span class="faint">–</span>;
 
+/** A table may cut the text off, so it has a tooltip. */
 export function Code({ value }: { value?: string }) {
   if (!value) return <None />;
   return (
-    <code>
+    <code title={value.length > 10 ? tooltip(value) : undefined}>
       <Text value={value} />
     </code>
   );

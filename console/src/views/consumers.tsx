@@ -10,7 +10,7 @@ import { Code, Count, None, Text, Time } from "../ui/text";
 /** A long list would push the pending messages out of view. The server lists stopped consumers first. */
 const shownAtFirst = 10;
 
-export function Consumers({ status }: Pick<Subscription, "status">) {
+export function Consumers({ status, title = "Consumers" }: Pick<Subscription, "status"> & { title?: string }) {
   const { consumers = [], consumers_unavailable } = status;
   const [showAll, setShowAll] = useState(false);
   const shown = showAll ? consumers : consumers.slice(0, shownAtFirst);
@@ -26,7 +26,7 @@ export function Consumers({ status }: Pick<Subscription, "status">) {
     </>
   );
   return (
-    <Card title="Consumers" tools={tools}>
+    <Card title={title} tools={tools}>
       {consumers.length === 0 ? (
         <Empty title={consumers_unavailable ? "The consumers are unknown" : "No consumer was seen in the last hour"}>
           <p>
@@ -35,7 +35,7 @@ export function Consumers({ status }: Pick<Subscription, "status">) {
         </Empty>
       ) : (
         <Table
-          label="Consumers"
+          label={title}
           rows={shown}
           rowKey={(consumer) => String(consumers.indexOf(consumer))} // hidden names are not unique
           columns={[

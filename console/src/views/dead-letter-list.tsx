@@ -4,10 +4,12 @@ import { useLayoutEffect, useState } from "preact/hooks";
 import type { Query } from "../api/request";
 import * as api from "../api/routes";
 import type { Message } from "../api/types";
+import { useMessagePages } from "../lib/pages";
+import { useChange } from "../lib/polling";
 import { can } from "../lib/session";
 import { Button } from "../ui/controls";
 import { Card, Empty } from "../ui/layout";
-import { MessageTable, useMessagePages } from "./message-list";
+import { MessageTable } from "./message-list";
 
 /** The most IDs that a redrive accepts. */
 const maxSelected = 100;
@@ -16,17 +18,21 @@ interface Props {
   topic: string;
   query: Query;
   filtered: boolean;
+  /** The list is reloaded when this changes. */
+  version: unknown;
   /** Returns the buttons for the selected messages. */
   actions: (ids: string[]) => ComponentChildren;
   /** Is called once, when the first page is shown. */
   onShown: () => void;
 }
 
-export function DeadLetterList({ topic, query, filtered, actions, onShown }: Props) {
-  const pages = useMessagePages([topic, query], async (cursor) => {
+/** The list keeps its pages when the query changes, so another search needs another key. */
+export function DeadLetterList({ topic, query, filtered, version, actions, onShown }: Props) {
+  const pages = useMessagePages([topic], async (cursor) => {
     const page = await api.listDeadLetters(topic, { ...query, cursor });
     return { ...page, messages: page.messages.filter((message) => message.error || message.headers?.[api.deadLetterHeader.reason]) };
   });
+  useChange(version, pages.reload);
   const arrived = pages.data !== undefined;
   useLayoutEffect(() => {
     if (arrived) onShown();

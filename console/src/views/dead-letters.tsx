@@ -1,27 +1,30 @@
 // The dead letters in a topic, grouped by the patterns of their reasons.
+import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { RedriveButtons, Redrives } from "../actions/redrive";
-import { loadPatterns } from "../api/dead-letters";
+import { loadPatterns, loadVersion } from "../api/dead-letters";
 import * as api from "../api/routes";
 import type { DeadLetterReason, Subscription, Topic } from "../api/types";
 import { plural } from "../lib/format";
-import { interval, usePolling } from "../lib/polling";
+import { interval, useChange, usePolling } from "../lib/polling";
 import { navigate, subscriptionHref, topicHref, useRoute, withQuery } from "../lib/router";
 import { can } from "../lib/session";
 import { command } from "../lib/shell";
-import { Button, Choices, Command } from "../ui/controls";
+import { acceptsMessages, useTopic } from "../lib/topics";
+import { Badge, Button, Choices, Command } from "../ui/controls";
 import { Field } from "../ui/form";
 import { Async, Callout, Card, Empty } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Code, Count, Time } from "../ui/text";
 import { DeadLetterList } from "./dead-letter-list";
 import { WithDetail } from "./message-detail";
-import { useTopic } from "./progress";
 
 /** More groups would push the messages off the screen. */
 const initialGroups = 8;
 
 const noPatterns = { groups: [], messages: 0, examined: 0, more: false };
+
+type Source = Pick<Subscription, "topic" | "name" | "sns"> & Partial<Pick<Subscription, "config">>;
 
 interface Props {
   /** The dead-letter topic. */
@@ -29,7 +32,9 @@ interface Props {
   /** The subscription of that topic whose unfinished messages are listed. By default the user chooses it. */
   via?: string;
   /** Limits the list to the messages that failed in this subscription. */
-  source?: Subscription;
+  source?: Source;
+  /** Replaces the redrive, if the source has another way to run its failures again. */
+  instead?: ComponentChildren;
 }
 
 interface ListingProps extends Props {
@@ -42,8 +47,17 @@ const displayName = (subscription: string) => (subscription === api.queueSubscri
 export const canUseDeadLetters = (topic: string) => can("listDeadLetters", topic) || can("startRedrive", topic);
 
 export function DeadLetters(props: Props) {
-  const loaded = usePolling([props.topic], () => api.listSubscriptions(props.topic), interval.never);
-  return <Async of={loaded}>{({ subscriptions }) => <Listing {...props} subscriptions={subscriptions} />}</Async>;
+  const loaded = usePolling([props.topic], () => api.listSubscriptions(props.topic), interval.slow);
+  const missing = (
+    <Empty icon="search" title={`The dead-letter topic ${props.topic} does not exist`}>
+      <p>Messages that have used up their attempts wait until you create it again, or choose another one.</p>
+    </Empty>
+  );
+  return (
+    <Async of={loaded} missing={missing}>
+      {({ subscriptions }) => <Listing {...props} subscriptions={subscriptions} />}
+    </Async>
+  );
 }
 
 function Listing(props: ListingProps) {
@@ -58,14 +72,15 @@ function Listing(props: ListingProps) {
   const [pages, setPages] = useState(1);
   const [maxGroups, setMaxGroups] = useState(initialGroups);
   const readable = can("listDeadLetters", topic);
-  const patterns = usePolling(
-    [topic, listed, pages],
-    async () => (readable ? loadPatterns(topic, listed, pages) : noPatterns),
-    interval.never,
-  );
+  // The first redrive creates a subscription, which must not reset the lists.
+  const key = JSON.stringify([source?.topic, query.via, conditions]);
+  const patterns = usePolling([key], async () => (readable ? loadPatterns(topic, listed, pages) : noPatterns), interval.never);
+  const version = usePolling([topic], async () => readable && loadVersion(topic, via), interval.slow).data;
+  useChange(version, patterns.reload);
+  useChange(pages, patterns.reload);
   const total = patterns.data?.messages ?? 0;
-  const origin = useTopic(source?.topic, interval.never);
-  const discardOnly = origin?.state === "sealed";
+  const origin = useTopic(source?.topic).data;
+  const discardOnly = Boolean(props.instead || (origin && !acceptsMessages(origin)));
 
   // The heading and the recent redrives could keep the matching messages below the fold.
   const top = useRef<HTMLDivElement>(null);
@@ -80,7 +95,7 @@ function Listing(props: ListingProps) {
   const withIDs = (ids: string[]) => ({
     topic,
     discardOnly,
-    request: { subscription: via, filter: { ids } },
+    request: { subscription: via, filter: { ids, headers } },
   });
   const groupActions = ({ reason }: DeadLetterReason) => <RedriveButtons name={reason} inRow {...matching(reason)} />;
   const choices = names.map((name) => ({ label: displayName(name), href: withQuery({ via: name, id: undefined }), current: name === via }));
@@ -100,13 +115,14 @@ function Listing(props: ListingProps) {
       <Code value={reason} />
     </a>
   );
-  const sealedOrigin = source && discardOnly && <SealedOrigin topic={topic} via={via} source={source} origin={origin} />;
+  const advice =
+    props.instead ?? (source && origin && discardOnly && <ClosedOrigin topic={topic} via={via} source={source} origin={origin} />);
 
   if (!readable) {
     return (
       <>
-        {can("listRedrives", topic) && <Redrives topic={topic} />}
-        {sealedOrigin}
+        {can("listRedrives", topic) && <Redrives topic={topic} source={source} />}
+        {advice}
         <Card title="Dead letters" tools={tools}>
           <Empty icon="lock" title="The messages are hidden">
             <p>Your token may redrive dead letters. Listing and selecting them needs the read right.</p>
@@ -117,8 +133,8 @@ function Listing(props: ListingProps) {
   }
   return (
     <>
-      {can("listRedrives", topic) && <Redrives topic={topic} />}
-      {total > 0 && sealedOrigin}
+      {can("listRedrives", topic) && <Redrives topic={topic} source={source} />}
+      {total > 0 && advice}
       <Card title="Dead letters by pattern" tools={tools}>
         {(total > 0 || filtered) && (
           <div class="filters" ref={top}>
@@ -176,9 +192,18 @@ function Listing(props: ListingProps) {
         </Async>
       </Card>
       {total > 0 && (
-        <WithDetail topic={topic} deadLetters actions={(id) => <RedriveButtons name="message" primary {...withIDs([id])} />}>
+        <WithDetail
+          topic={topic}
+          deadLetters
+          actions={(id) => (
+            <WhileListed topic={topic} via={via} id={id}>
+              <RedriveButtons name="message" primary {...withIDs([id])} />
+            </WhileListed>
+          )}
+        >
           <DeadLetterList
-            key={JSON.stringify(listed)}
+            key={key}
+            version={version}
             topic={topic}
             query={listed}
             filtered={filtered}
@@ -191,19 +216,22 @@ function Listing(props: ListingProps) {
   );
 }
 
+/** Shows the buttons of a dead letter until it is redriven, discarded or consumed. The message itself stays in the topic. */
+function WhileListed({ topic, via, id, children }: Props & { id: string; children: ComponentChildren }) {
+  const status = usePolling([topic, via, id], async () => (via ? api.getMessageStatus(topic, via, id) : null), interval.slow).data;
+  return status?.state === "finished" ? <Badge>Redriven, discarded or consumed</Badge> : children;
+}
+
 /** Replaces the redrive, which would skip every message. */
-function SealedOrigin({ topic, via, source, origin }: Props & { source: Subscription; origin: Topic }) {
-  const isBackfill = origin.config.attributes?.["created-by"] === "backfill";
+function ClosedOrigin({ topic, via, source, origin }: Props & { source: Source; origin: Topic }) {
   const selection = { subscription: via, "source-topic": origin.name, "source-subscription": source.name };
   return (
     <Callout tone="info">
       <p>
-        The topic {source.topic} is sealed, so its dead letters cannot return to it.{" "}
-        {isBackfill ? "Run them as a new backfill:" : "Create another topic, and move them there:"}
+        The topic {source.topic} is {origin.state === "sealed" ? "sealed" : "fenced"}, so its dead letters cannot return to it. Create
+        another topic, and move them there:
       </p>
-      <Command
-        text={isBackfill ? command("backfill retry", [origin.name]) : command("redrive", [topic], { ...selection, to: "NEW_TOPIC" })}
-      />
+      <Command text={command("redrive", [topic], { ...selection, to: "NEW_TOPIC" })} />
     </Callout>
   );
 }
@@ -237,7 +265,7 @@ function SearchForm({ initial, filtered }: { initial: string; filtered: boolean 
 /** Says where else the user may find the dead letters that they are looking for. */
 function NoDeadLetters({ topic, via, source, subscriptions }: ListingProps) {
   if (source) {
-    const when = source.sns ? "if it cannot be delivered" : `after ${plural(source.config.max_deliveries ?? 0, "failed attempt")}`;
+    const when = source.sns ? "if it cannot be delivered" : `after ${plural(source.config?.max_deliveries ?? 0, "failed attempt")}`;
     return (
       <Empty icon="ok" title="No dead letters">
         <p>

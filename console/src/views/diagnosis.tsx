@@ -6,6 +6,7 @@ import type { Notice, PendingMessage, Problem, Subscription } from "../api/types
 import { duration, now } from "../lib/format";
 import { subscriptionHref, topicHref } from "../lib/router";
 import { can } from "../lib/session";
+import { useTopic } from "../lib/topics";
 import { Badge, Command } from "../ui/controls";
 import { Callout, Card, Facts } from "../ui/layout";
 import { Code, Key, Text, Time } from "../ui/text";
@@ -27,6 +28,7 @@ const titles: Record<string, string> = {
   dropped: "Messages lost",
   cursor_ahead: "Cursor ahead",
   dead_letters: "Dead letters",
+  backfill_interrupted: "Backfill interrupted",
   falling_behind: "Falling behind",
   retention_held: "Retention held back",
   retention_kept: "Retention not lowered",
@@ -192,7 +194,7 @@ function ProblemActions({ subscription, problem }: { subscription: Subscription;
   return (
     <>
       {problem.code === "paused" && paused && <PauseButton topic={topic} subscription={name} paused label="Resume deliveries" />}
-      {problem.code === "paused" && status.topic_paused && <PauseButton topic={topic} paused label="Resume topic" />}
+      {problem.code === "paused" && status.topic_paused && <ResumeTopic name={topic} />}
       {problem.code === "dead_letters" && problem.command && deadLetterTopic && can("listDeadLetters", deadLetterTopic) && (
         <a href={subscriptionHref(topic, name, "dead-letters")}>Inspect the failed messages</a>
       )}
@@ -202,6 +204,12 @@ function ProblemActions({ subscription, problem }: { subscription: Subscription;
       )}
     </>
   );
+}
+
+/** Rights on a link do not permit resuming its topic. */
+function ResumeTopic({ name }: { name: string }) {
+  const topic = useTopic(name).data;
+  return topic && can("resumeTopic", topic.link?.target ?? name) && <PauseButton topic={name} paused label="Resume topic" />;
 }
 
 function MessageFacts({ subscription, message }: { subscription: Subscription; message: PendingMessage }) {
@@ -247,13 +255,14 @@ export function PendingBadge({ message, subscription }: { message: PendingMessag
 /** The time continues when a claim is extended, or released and claimed again. */
 export const timeInFlight = ({ in_flight_for: seconds }: PendingMessage) => (seconds ? duration(Math.ceil(seconds)) : undefined);
 
-export function NextAttempt({ message }: { message: PendingMessage }) {
+/** With deadline, the claim is that of an asynchronous job. */
+export function NextAttempt({ message, deadline }: { message: PendingMessage; deadline?: boolean }) {
   const inFlight = message.state === "in_flight";
   const at = inFlight ? message.claim_expires_at : message.next_attempt_at;
   if (!at || Date.parse(at) <= now()) return <>due now</>;
   return (
     <>
-      {inFlight && "claim ends "}
+      {inFlight && (deadline ? "times out " : "claim ends ")}
       <Time value={at} />
     </>
   );

@@ -1,12 +1,11 @@
 import { useEffect, useRef } from "preact/hooks";
-import type { ApiError } from "../api/request";
 import { reloadAll } from "../lib/polling";
 import { token } from "../lib/session";
 import { Button } from "../ui/controls";
 import { Field, useFields } from "../ui/form";
 import { Callout } from "../ui/layout";
 
-export function Login({ error }: { error?: ApiError }) {
+export function Login({ refusal }: { refusal?: string }) {
   const [fields, bind] = useFields({ token: "" });
   const form = useRef<HTMLFormElement>(null);
   useEffect(() => {
@@ -25,9 +24,9 @@ export function Login({ error }: { error?: ApiError }) {
       <h1>Sign in</h1>
       <p class="muted">This server needs a token. The console keeps it until you close this tab.</p>
       <Field label="Token" type="password" required pattern="[ -~]+" {...bind("token")} />
-      {error?.status === 401 && (
+      {refusal && (
         <Callout tone="error" alert>
-          <p>The server did not accept the token.</p>
+          <p>{refusal}</p>
         </Callout>
       )}
       <Button type="submit" kind="primary">

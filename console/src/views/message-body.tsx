@@ -1,13 +1,18 @@
 // Shows the body of a message as JSON, text or hexadecimal.
 import { useMemo } from "preact/hooks";
+import { DownloadButton } from "../actions/download";
 import type { Message } from "../api/types";
 import { bytes as formatBytes } from "../lib/format";
 import { indentJson, type Token } from "../lib/json";
+import { idOf } from "../lib/pages";
 import { useRoute, withQuery } from "../lib/router";
 import { bytesOf, codePoints, decodeText, hex, hexDump, invisible } from "../lib/text";
 import { Button, Choices, CopyButton } from "../ui/controls";
 import { Callout, ErrorText } from "../ui/layout";
 import { Code, Text } from "../ui/text";
+
+/** How much of a body a panel loads at first. */
+export const shownBodyBytes = 64 << 10;
 
 /** Longer bodies are not colored, because an element for each token would make the page slow. */
 const maxUnsplitLength = 16_000;
@@ -46,7 +51,14 @@ function Json({ tokens }: { tokens: Token[] }) {
   );
 }
 
-export function MessageBody({ message, onMore }: { message: Message; onMore?: () => void }) {
+interface Props {
+  topic: string;
+  message: Message;
+  label?: string;
+  onMore?: () => void;
+}
+
+export function MessageBody({ topic, message, label = "Body", onMore }: Props) {
   const wanted = useRoute().query.format;
   const { bytes, text, tokens } = useMemo(() => {
     const bytes = bytesOf(message.body, message.body_base64);
@@ -74,15 +86,16 @@ export function MessageBody({ message, onMore }: { message: Message; onMore?: ()
     <div class="stack tight">
       <div class="row spread">
         <h3>
-          Body <span class="faint">{formatBytes(message.size ?? bytes.length)}</span>
+          {label} <span class="faint">{formatBytes(message.size ?? bytes.length)}</span>
         </h3>
         <div class="row">
           <Choices label="Format of the body" choices={choices} segmented />
           {!message.truncated && <CopyButton text={format === "Hex" ? hex(bytes) : (text ?? "")} label="Copy body" />}
+          <DownloadButton topic={topic} id={idOf(message)} />
         </div>
       </div>
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users need the focus to scroll a long body */}
-      <section class="body" aria-label="Body" tabIndex={0}>
+      <section class="body" aria-label={label} tabIndex={0}>
         <pre class={format === "Hex" ? "hex" : undefined}>{bytes.length ? content : <span class="faint">The body is empty.</span>}</pre>
       </section>
       {message.truncated && (

@@ -1,20 +1,22 @@
 // The panel that shows the message whose ID is in the URL, beside a list.
 import type { ComponentChildren } from "preact";
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { CancelDelayed, EditDelayed, hasSqsAttributes, isEditable, SendMessage } from "../actions/messages";
 import * as api from "../api/routes";
 import type { Message } from "../api/types";
-import { plural } from "../lib/format";
-import { interval, usePolling } from "../lib/polling";
-import { navigate, subscriptionHref, useRoute, withQuery } from "../lib/router";
-import { CopyButton, IconButton } from "../ui/controls";
+import { now, plural } from "../lib/format";
+import { interval, useChange, usePolling } from "../lib/polling";
+import { jobQueueHref, subscriptionHref, useRoute } from "../lib/router";
+import { can } from "../lib/session";
+import { acceptsMessages, useTopic } from "../lib/topics";
+import { Badge, CopyButton } from "../ui/controls";
 import { ActionButton } from "../ui/dialog";
-import { Async, Callout, Facts, Pairs } from "../ui/layout";
+import { Async, Callout, Empty, Facts, Pairs } from "../ui/layout";
+import { Panel, WithPanel } from "../ui/panel";
 import { Code, Key, Text, Time } from "../ui/text";
-import { MessageBody } from "./message-body";
+import { MessageBody, shownBodyBytes } from "./message-body";
 import { MessageStatuses } from "./message-status";
 
-const initialBodyBytes = 64 << 10;
 /** The most that the API returns inline. */
 const maxBodyBytes = 1 << 20;
 
@@ -27,50 +29,36 @@ interface Props {
 }
 
 export function WithDetail({ children, ...props }: Props & { children: ComponentChildren }) {
-  const { id } = useRoute().query;
-  return (
-    <div class={id ? "with-detail" : undefined}>
-      {children}
-      {id && <Detail key={id} id={id} {...props} />}
-    </div>
-  );
+  return <WithPanel panel={(id) => <Detail key={id} id={id} {...props} />}>{children}</WithPanel>;
 }
 
 function Detail({ topic, id, actions, deadLetters }: Props & { id: string }) {
-  // A message ID has two parts, and the ID of a delayed message has three.
-  const delayed = id.split("-").length > 2;
-  const [bodyBytes, setBodyBytes] = useState(initialBodyBytes);
+  const delayed = api.isDelayedId(id);
+  const [bodyBytes, setBodyBytes] = useState(shownBodyBytes);
   const loaded = usePolling(
-    [topic, id, bodyBytes],
+    [topic, id],
     () => (delayed ? api.getDelayed : api.getMessage)(topic, id, bodyBytes),
     delayed ? interval.slow : interval.never, // only a delayed message can change
   );
+  useChange(bodyBytes, loaded.reload);
 
-  const panel = useRef<HTMLElement>(null);
-  const opener = useRef(document.activeElement as HTMLElement | null);
-  useLayoutEffect(() => panel.current?.focus(), []);
-  // The panel grows when its message arrives, and on a narrow screen it is above the list.
-  const arrived = loaded.data !== undefined;
-  useLayoutEffect(() => void panel.current?.scrollIntoView({ block: "nearest" }), [arrived]);
-  function close() {
-    navigate(withQuery({ id: undefined }));
-    opener.current?.focus();
+  if (delayed && loaded.error?.status === 409) {
+    return (
+      <Panel label="Message" id={id} arrived>
+        <Empty icon="clock" title="No longer delayed">
+          <p>The message has become visible, or it was canceled or has expired.</p>
+        </Empty>
+      </Panel>
+    );
   }
-
   return (
-    <section ref={panel} class="card detail" aria-label="Message" tabIndex={-1} onKeyDown={(event) => event.key === "Escape" && close()}>
-      <div class="card-header">
-        <h2>
-          <Code value={id} />
-        </h2>
-        <CopyButton text={id} label="Copy ID" />
-        <IconButton icon="close" label="Close message" onClick={close} />
-      </div>
+    <Panel label="Message" id={id} arrived={loaded.data !== undefined}>
       <Async of={loaded}>
         {(message) => (
           <div class="card-body stack">
             <div class="row">
               {actions?.(id)}
+              <JobLink topic={topic} id={id} message={message} />
               {delayed ? (
                 <DelayedButtons topic={topic} id={id} message={message} />
               ) : (
@@ -79,13 +67,31 @@ function Detail({ topic, id, actions, deadLetters }: Props & { id: string }) {
             </div>
             <DeadLetterError headers={message.headers} />
             <StackTrace trace={message.headers?.[api.deadLetterHeader.stackTrace]} />
-            <MessageBody message={message} onMore={bodyBytes < maxBodyBytes ? () => setBodyBytes(maxBodyBytes) : undefined} />
+            <MessageBody topic={topic} message={message} onMore={bodyBytes < maxBodyBytes ? () => setBodyBytes(maxBodyBytes) : undefined} />
             {!delayed && !deadLetters && <MessageStatuses topic={topic} id={id} />}
             <Properties message={message} />
           </div>
         )}
       </Async>
-    </section>
+    </Panel>
+  );
+}
+
+/** On the page of a job queue, leads from a job's body, result or dead letter to its status. */
+function JobLink({ topic, id, message: { headers = {} } }: { topic: string; id: string; message: Message }) {
+  const [kind, queue] = useRoute().path;
+  const [source, job] =
+    topic === queue
+      ? [queue, id]
+      : [
+          headers[api.resultHeader.topic] ?? headers[api.deadLetterHeader.topic],
+          headers[api.resultHeader.id] ?? headers[api.deadLetterHeader.id],
+        ];
+  if (kind !== "job-queues" || !source || !job || !can("getJob", source)) return null;
+  return (
+    <a class="button small" href={jobQueueHref(source, "", { id: job })}>
+      Show job
+    </a>
   );
 }
 
@@ -131,6 +137,7 @@ function Properties({ message }: { message: Message }) {
   const headers = Object.entries(message.headers ?? {}).filter(([name]) => name !== api.deadLetterHeader.stackTrace);
   const facts = {
     Key: <Key of={message} />,
+    "SQS MessageId": message.sqs_message_id && <Code value={message.sqs_message_id} />,
     Sent: <Time value={message.created_at} absolute />,
     Visible: message.visible_at !== message.created_at && <Time value={message.visible_at} absolute />,
     Expires: message.expires_at && <Time value={message.expires_at} absolute />,
@@ -150,6 +157,7 @@ function Properties({ message }: { message: Message }) {
 }
 
 function DelayedButtons(props: { topic: string; id: string; message: Message }) {
+  if (Date.parse(props.message.visible_at ?? "") <= now()) return <Badge>Due</Badge>;
   return (
     <>
       {!hasSqsAttributes(props.message) && (
@@ -165,6 +173,9 @@ function DelayedButtons(props: { topic: string; id: string; message: Message }) 
 }
 
 function CopyToForm({ topic, message }: { topic: string; message: Message }) {
+  const target = useTopic(topic);
+  // The topic is null if the caller may send to it, but not see it.
+  if (target.data === undefined || (target.data && !acceptsMessages(target.data))) return null;
   if (!isEditable(message) || hasSqsAttributes(message) || message.key_base64) return null;
   const dialog = <SendMessage topic={topic} original={message} />;
   return (

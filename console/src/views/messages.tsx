@@ -2,36 +2,49 @@
 import { peekPastExpired } from "../api/paging";
 import * as api from "../api/routes";
 import { localTime } from "../lib/format";
-import { interval } from "../lib/polling";
+import { type Pages, useMessagePages } from "../lib/pages";
+import { interval, reloadAll, useChange } from "../lib/polling";
 import { navigate, useRoute, withQuery } from "../lib/router";
 import { command } from "../lib/shell";
+import { useTopic } from "../lib/topics";
 import { Button, Choices, Command } from "../ui/controls";
 import { Field, useFields } from "../ui/form";
 import { Card, Empty } from "../ui/layout";
+import { OpenForm } from "../ui/panel";
 import { WithDetail } from "./message-detail";
-import { MessageTable, useMessagePages } from "./message-list";
+import { MessageTable } from "./message-list";
 
 const unfiltered = { text: undefined, key: undefined, header: undefined, from: undefined };
 
-export function Messages({ topic }: { topic: string }) {
+/** The MessageId of SQS is a UUID, which only a search finds. */
+const queryForId = (id: string) =>
+  /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(id) ? { ...unfiltered, text: id, id: undefined } : { id };
+
+export function Messages({ topic, title = "Stored messages" }: { topic: string; title?: string }) {
   const { text, key, header, from, order } = useRoute().query;
   const searching = Boolean(text || key || header);
   const filtered = searching || Boolean(from);
   // The server searches bodies only from the newest. A time alone is where reading starts.
-  const forwards = !text && (order === "oldest" || (Boolean(from) && order !== "newest"));
-  const mode = forwards ? "oldest" : order === "live" && !filtered ? "live" : "newest";
+  const forwards = !text && (order === "oldest" || (Boolean(from) && !order));
+  const mode = forwards ? "oldest" : order === "live" ? "live" : "newest";
   // As on the command line, the first "=" ends the header's name, which may contain colons.
-  const query = { text, key, header: header?.replace("=", ":"), from, newest_first: forwards ? undefined : "true" };
-  const pages = useMessagePages(
-    [topic, mode, query],
-    (cursor) => (searching ? api.peek : peekPastExpired)(topic, { ...query, cursor }),
-    mode === "live" ? interval.fast : undefined,
-  );
+  const query = {
+    text,
+    key,
+    header: header?.replace(header.includes("=") ? "=" : ": ", ":"),
+    from,
+    newest_first: forwards ? undefined : "true",
+  };
+  const pages = useMessagePages([topic, mode, query], (cursor) => (searching ? api.peek : peekPastExpired)(topic, { ...query, cursor }), {
+    every: mode !== "live" ? interval.never : searching ? interval.slow : interval.fast,
+    newestFirst: !forwards,
+  });
+  const hasNewer = useTopicChanges(topic, pages, searching) && mode === "newest";
 
   const choices = [
     { label: "Newest", href: withQuery({ order: from ? "newest" : undefined }), current: mode === "newest" },
-    { label: "Oldest", href: withQuery({ text: undefined, order: "oldest" }), current: mode === "oldest" },
-    { label: "Follow live", href: withQuery({ ...unfiltered, order: "live" }), current: mode === "live" },
+    ...(text ? [] : [{ label: "Oldest", href: withQuery({ order: "oldest" }), current: mode === "oldest" }]),
+    { label: "Follow live", href: withQuery({ order: "live" }), current: mode === "live" },
   ];
   const empty = filtered ? (
     <Empty icon="search" title={pages.data?.next_cursor ? "No match so far" : "No message matches"}>
@@ -47,17 +60,42 @@ export function Messages({ topic }: { topic: string }) {
       <Command text={command("produce", [topic], { body: "hello" })} />
     </Empty>
   );
+  const tools = (
+    <>
+      {hasNewer && (
+        <Button small icon="refresh" onClick={pages.reload}>
+          Show newer messages
+        </Button>
+      )}
+      <Choices label="Order" choices={choices} segmented />
+    </>
+  );
   return (
     <WithDetail topic={topic}>
-      <Card title="Stored messages" tools={<Choices label="Order" choices={choices} segmented />}>
+      <Card title={title} tools={tools}>
         <div class="filters">
           <SearchForm key={JSON.stringify([text, key, header, from])} />
-          <JumpForm />
+          <OpenForm label="Message ID" toQuery={queryForId} />
         </div>
         <MessageTable pages={pages} empty={empty} searching={searching} live={mode === "live"} />
       </Card>
     </WithDetail>
   );
+}
+
+/**
+ * Reloads a list if one of its messages is gone, or if it shows the topic's end and has room for new messages. On a busy topic, they
+ * would push out what the user is reading, so the result only reports them.
+ */
+function useTopicChanges(name: string, { data, reload }: Pages, searching: boolean): boolean {
+  const topic = useTopic(name).data;
+  const times = data?.messages.map((message) => Date.parse(message.visible_at ?? "")) ?? [];
+  const oldest = topic?.oldest_at ? Date.parse(topic.oldest_at) : Infinity;
+  useChange(topic && [topic.messages.stored, topic.oldest_at, topic.newest_at], () => {
+    if (Math.min(...times) < oldest) reloadAll();
+    else if (!searching && !data?.next_cursor) reload();
+  });
+  return !searching && Boolean(data?.next_cursor) && Date.parse(topic?.newest_at ?? "") > Math.max(...times);
 }
 
 function SearchForm() {
@@ -89,24 +127,8 @@ function SearchForm() {
   );
 }
 
-function JumpForm() {
-  const [{ id }, bind] = useFields({ id: "" });
-
-  function submit(event: Event) {
-    event.preventDefault();
-    navigate(withQuery({ id: id.trim() }));
-  }
-
-  return (
-    <form onSubmit={submit}>
-      <Field label="Message ID" required {...bind("id")} />
-      <Button type="submit">Open</Button>
-    </form>
-  );
-}
-
 export function DelayedMessages({ topic }: { topic: string }) {
-  const pages = useMessagePages([topic], (cursor) => api.listDelayed(topic, cursor), interval.slow);
+  const pages = useMessagePages([topic], (cursor) => api.listDelayed(topic, cursor), { every: interval.slow });
   const empty = (
     <Empty icon="clock" title="No delayed messages">
       <p>A message that is sent with a delay stays here until it becomes visible. Until then it can be edited or canceled.</p>

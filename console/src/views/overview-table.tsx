@@ -1,8 +1,8 @@
 // The table of subscriptions that the overview and the topic view share.
 import type { OverviewRow } from "../api/types";
-import { compact, duration } from "../lib/format";
+import { compact, count, duration, plural } from "../lib/format";
 import { trackRow } from "../lib/history";
-import { subscriptionHref, topicHref } from "../lib/router";
+import { jobQueueHref, subscriptionHref, topicHref } from "../lib/router";
 import { can } from "../lib/session";
 import { endpointOf } from "../lib/sns";
 import { Badge } from "../ui/controls";
@@ -10,12 +10,28 @@ import { PerSecond, Sparkline } from "../ui/stats";
 import { type Sorting, Table } from "../ui/table";
 import { Count, None, Text } from "../ui/text";
 import { isHarm, ProblemBadge } from "./diagnosis";
+import { JobQueueBadge, timeLeft } from "./job-queue-state";
 
 /** A row that is older than this many seconds shows its age. */
 const staleAfter = 30;
 
+function hrefOf({ topic, subscription, job_queue }: OverviewRow, tab?: string): string {
+  if (job_queue) return jobQueueHref(topic, tab);
+  return subscription ? subscriptionHref(topic, subscription, tab) : topicHref(topic);
+}
+
+function JobsLeft({ row: { job_queue, time_left, in_flight } }: { row: OverviewRow }) {
+  const parts = [
+    job_queue?.jobs && plural(job_queue.jobs, "job"),
+    job_queue?.not_sent && `${count(job_queue.not_sent)} not sent`,
+    time_left && `about ${timeLeft(time_left, in_flight)} left`,
+  ].filter(Boolean);
+  return parts.length > 0 && <p class="hint">{parts.join(", ")}</p>;
+}
+
 function Name({ row, withinTopic }: { row: OverviewRow; withinTopic?: boolean }) {
-  const { topic, subscription, queue } = row;
+  const { topic, subscription, job_queue: jobs } = row;
+  const queue = row.queue || Boolean(jobs);
   const cause = row.error?.message ?? row.problems?.find(isHarm)?.cause;
   return (
     <>
@@ -27,15 +43,18 @@ function Name({ row, withinTopic }: { row: OverviewRow; withinTopic?: boolean })
         )}
         {subscription && !queue && !withinTopic && <span class="faint"> / </span>}
         {subscription && (
-          <a href={subscriptionHref(topic, subscription)}>
+          <a href={hrefOf(row)}>
             <Text value={queue ? topic : (endpointOf(row.sns) ?? subscription)} />
           </a>
         )}
-        {queue && <span class="tag">SQS queue</span>}
+        {row.queue && <span class="tag">SQS queue</span>}
+        {jobs && <span class="tag">{jobs.backfill ? "Backfill" : "Job queue"}</span>}
+        {row.link && <span class="tag">Link</span>}
         {row.sns && <span class="tag">SNS</span>}
         {row.sns_topic && !subscription && <span class="tag">SNS topic</span>}
         {!subscription && <span class="hint">{compact(row.stored)} stored</span>}
       </div>
+      {jobs && <JobsLeft row={row} />}
       {cause && (
         <p class="cause">
           <Text value={cause} />
@@ -49,12 +68,15 @@ function Name({ row, withinTopic }: { row: OverviewRow; withinTopic?: boolean })
 function Status({ row }: { row: OverviewRow }) {
   if (row.error) return <Badge tone="error">Check failed</Badge>;
   if (!row.subscription && !row.problems?.length) return <Badge>{row.paused ? "Paused" : "No subscription"}</Badge>;
-  if (!row.problems?.length) return row.paused ? <Badge>Paused</Badge> : <Badge tone="ok">Healthy</Badge>;
-  const href = row.subscription ? subscriptionHref(row.topic, row.subscription) : topicHref(row.topic);
+  // The state of a backfill or of a sealed job queue says more than "Healthy".
+  const state = row.job_queue && row.job_queue.state !== "open" && <JobQueueBadge {...row.job_queue} failed={row.dead_letters} />;
+  if (!row.problems?.length && !state) return row.paused ? <Badge>Paused</Badge> : <Badge tone="ok">Healthy</Badge>;
+  const { problems = [] } = row;
   // A topic has a problem for each of its schedules and reader groups. The first of a code is the worst.
-  const distinct = row.problems.filter((problem, i, all) => all.findIndex(({ code }) => code === problem.code) === i);
+  const distinct = problems.filter((problem, i, all) => all.findIndex(({ code }) => code === problem.code) === i);
   return (
-    <a class="badges" href={href} title={row.problems.map((problem) => problem.cause).join("\n")}>
+    <a class="badges" href={hrefOf(row)} title={problems.map((problem) => problem.cause).join("\n")}>
+      {state}
       {distinct.map((problem) => (
         <ProblemBadge problem={problem} inFlight={row.in_flight} />
       ))}
@@ -62,23 +84,24 @@ function Status({ row }: { row: OverviewRow }) {
   );
 }
 
-/** Names the dead-letter topic, because the count includes the dead letters of its other sources. */
 function DeadLetterCount({ row }: { row: OverviewRow }) {
-  const value = <Count value={row.dead_letters} />;
+  const value = <Count value={row.dead_letters} atMost={row.dead_letters_is_upper_bound} />;
   if (!row.dead_letters || !row.subscription) return value;
   return (
     <>
       {can("listDeadLetters", row.dead_letter_topic ?? row.topic) ? (
-        <a class="count-link" href={subscriptionHref(row.topic, row.subscription, "dead-letters")}>
+        <a class="count-link" href={hrefOf(row, "dead-letters")}>
           {value}
           <span class="visually-hidden"> dead letters</span>
         </a>
       ) : (
         value
       )}
-      <p class="hint dead-letter-topic" title={row.dead_letter_topic}>
-        in {row.dead_letter_topic}
-      </p>
+      {!row.job_queue && (
+        <p class="hint dead-letter-topic" title={row.dead_letter_topic}>
+          in {row.dead_letter_topic}
+        </p>
+      )}
     </>
   );
 }
@@ -132,7 +155,7 @@ export function OverviewTable({ rows, sorting, withinTopic }: { rows: OverviewRo
           label: "Dead letters",
           sort: "dead_letters",
           kind: "number",
-          hint: "Unfinished messages in the dead-letter topic, from all of its sources",
+          hint: "The subscription's dead letters that are not redriven or discarded yet",
           cell: (row) => <DeadLetterCount row={row} />,
         },
         {

@@ -1,17 +1,10 @@
 // How far a subscription has come with its jobs, if it counts them or its topic is sealed.
-import * as api from "../api/routes";
 import type { Subscription, Topic } from "../api/types";
-import { count, duration } from "../lib/format";
-import { interval, usePolling } from "../lib/polling";
-import { can } from "../lib/session";
+import { count } from "../lib/format";
 import { Badge } from "../ui/controls";
 import { Card, Facts } from "../ui/layout";
 import { Count, Time } from "../ui/text";
-
-/** Loads a subscription's own topic, if the caller may see it. */
-export function useTopic(name: string | undefined, every: number): Topic | undefined {
-  return usePolling([name], async () => (name && can("getTopic", name) ? api.getTopic(name) : undefined), every).data;
-}
+import { timeLeft } from "./job-queue-state";
 
 /** Without totals, every message of the segments that is not unfinished counts as finished. */
 function finishedOf({ totals, segments, ready, in_flight, delayed }: Subscription["status"]) {
@@ -19,11 +12,9 @@ function finishedOf({ totals, segments, ready, in_flight, delayed }: Subscriptio
   return Math.max(0, segments.reduce((sum, segment) => sum + segment.end, 0) - ready - in_flight - delayed);
 }
 
-/** `rate` is the number of messages that are finished in a second. */
-export function Progress({ subscription, rate }: { subscription: Subscription; rate?: number }) {
+export function Progress({ subscription, topic }: { subscription: Subscription; topic?: Topic | null }) {
   const { status } = subscription;
   const { totals, completion, end } = status;
-  const topic = useTopic(subscription.topic, interval.slow);
   const sealed = end || topic?.state === "sealed";
   if (!totals && !sealed) return null;
 
@@ -36,7 +27,7 @@ export function Progress({ subscription, rate }: { subscription: Subscription; r
     Cancelled: totals?.cancelled ? <Count value={totals.cancelled} /> : undefined,
     Removed: totals && <Count value={totals.removed} />,
     Remaining: !end && <Count value={remaining} atMost={status.ready_is_upper_bound} />,
-    "Time left": remaining > 0 && (rate ? `About ${duration(Math.ceil(remaining / rate))}` : "Unknown"),
+    "Time left": remaining > 0 && timeLeft(status.time_left, status.in_flight),
     Announced: totals && end && (completion ? <Time value={completion.announced_at} /> : "Not yet"),
     Round: completion && completion.round > 1 ? completion.round : undefined,
   };

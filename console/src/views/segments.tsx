@@ -18,7 +18,8 @@ export function Segments({ topic }: { topic: Topic }) {
   const span = Number(useRoute().query.span) || undefined;
   const loaded = usePolling([topic.name], () => loadSegments(topic.name), interval.fast);
   const events = usePolling([topic.name], () => api.listEvents(topic.name), interval.slow);
-  const open = (loaded.data?.segments ?? []).filter((segment) => !segment.sealed_at).sort((a, b) => loadOf(b).score - loadOf(a).score);
+  const busiest = usePolling([topic.name], () => api.listSegments(topic.name, { sort: "load", limit: busiestShown }));
+  const { open } = topic.segments;
   // The picture of a single segment would be one plain box.
   const hasHistory = (loaded.data?.segments.length ?? topic.segments.open + topic.segments.sealed) > 1;
   const spans = { All: "", "1 day": "86400", "1 hour": "3600", "5 minutes": "300" };
@@ -37,10 +38,10 @@ export function Segments({ topic }: { topic: Topic }) {
         </Card>
       )}
       <div class="columns">
-        <Card title={open.length > busiestShown ? `Busiest ${busiestShown} of ${count(open.length)} open segments` : "Open segments"}>
+        <Card title={open > busiestShown ? `Busiest ${busiestShown} of ${count(open)} open segments` : "Open segments"}>
           <Table
             label="Open segments"
-            rows={open.slice(0, busiestShown)}
+            rows={busiest.data?.segments ?? []}
             rowKey={(segment) => segment.id}
             columns={[
               {

@@ -3,22 +3,19 @@ import type { ComponentChildren } from "preact";
 import { ChangeRateLimits } from "../actions/rate-limits";
 import * as api from "../api/routes";
 import type { RateLimitSettings, Subscription, Topic } from "../api/types";
-import { bytes, count, duration } from "../lib/format";
+import { bytes, count, exactDuration, exactSize } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
-import { topicHref } from "../lib/router";
 import { ActionButton } from "../ui/dialog";
 import { Async, Card, Facts, Pairs } from "../ui/layout";
+import { TopicLink } from "../ui/links";
 import { Code, Time } from "../ui/text";
 
 const or = (value: number | undefined, format: (n: number) => string, unset: string) => (value ? format(value) : unset);
 
 const rateLimit = (limit?: RateLimitSettings) =>
-  limit ? `${count(limit.deliveries)} every ${period(limit.period)}, with a burst of ${count(limit.burst)}` : "No limit";
+  limit ? `${count(limit.deliveries)} every ${exactDuration(limit.period)}, with a burst of ${count(limit.burst)}` : "No limit";
 
-/** Unlike duration, it keeps fractions of a second. */
-const period = (seconds: number) => (Number.isInteger(seconds) ? duration(seconds) : `${seconds}s`);
-
-const topicLink = (name?: string) => (name ? <a href={topicHref(name)}>{name}</a> : "None");
+const topicLink = (name?: string) => (name ? <TopicLink name={name} /> : "None");
 
 function startOf(start: Subscription["config"]["start"]) {
   if (typeof start !== "string" || start === "earliest") return undefined;
@@ -43,32 +40,35 @@ const HowToChange = ({ noun }: { noun: string }) => (
 
 export function TopicSettings({ topic }: { topic: Topic }) {
   const { config, scaling } = topic;
+  const compacts = config.compaction === "latest_per_key";
   const retention = {
-    "Maximum age": or(config.retention?.age, duration, "No limit"),
-    "Maximum size": or(config.retention?.bytes, bytes, "No limit"),
-    "Finished messages": or(config.retention?.consumed, (n) => `Dropped after ${duration(n)}`, "Kept"),
-    Compaction: config.compaction === "latest_per_key" ? "Latest message per key" : "None",
+    "Maximum age": or(config.retention?.age, exactDuration, "No limit"),
+    "Maximum size": or(config.retention?.bytes, exactSize, "No limit"),
+    "Finished messages": or(config.retention?.consumed, (n) => `Dropped after ${exactDuration(n)}`, "Kept"),
+    Compaction: compacts ? "Latest message per key" : "None",
+    "Tombstone grace": compacts && or(config.tombstone_grace, exactDuration, "None"),
+    "Compact unread messages": compacts && (config.compact_unread ? "Yes" : "No"),
     "Parquet files": config.files === "parquet" ? "Written" : "Not written",
     "Dropped so far": topic.dropped?.map((dropped) => `${count(dropped.messages)} (${dropped.reason})`).join(", "),
   };
   const messages = {
-    "Maximum body size": or(config.max_message_bytes, bytes, "Default"),
-    "Maximum backlog": or(config.max_backlog_bytes, (n) => `${bytes(n)} (${bytes(topic.backlog_bytes ?? 0)} used)`, "No limit"),
-    Delays: config.delays === "allowed" || config.default_delay ? `Up to ${duration(config.max_delay ?? 0)}` : "Ignored",
-    "Default delay": or(config.default_delay, duration, "None"),
-    "Default time to live": or(config.default_ttl, duration, "No limit"),
-    "Deduplication window": or(config.dedup_window, duration, "Off"),
+    "Maximum body size": or(config.max_message_bytes, exactSize, "Default"),
+    "Maximum backlog": or(config.max_backlog_bytes, (n) => `${exactSize(n)} (${bytes(topic.backlog_bytes ?? 0)} used)`, "No limit"),
+    Delays: config.delays === "allowed" || config.default_delay ? `Up to ${exactDuration(config.max_delay ?? 0)}` : "Ignored",
+    "Default delay": or(config.default_delay, exactDuration, "None"),
+    "Default time to live": or(config.default_ttl, exactDuration, "No limit"),
+    "Deduplication window": or(config.dedup_window, exactDuration, "Off"),
     "Partition key": config.partition_key ? <Code value={config.partition_key} /> : "None",
   };
   const segments = {
     "Open segments": `${scaling.min_segments} to ${scaling.max_segments}`,
     "Target messages": `${count(scaling.target_messages_per_second)} per second and segment`,
-    "Target bytes": `${bytes(scaling.target_bytes_per_second)} per second and segment`,
+    "Target bytes": `${exactSize(scaling.target_bytes_per_second)} per second and segment`,
   };
   const about = {
     ID: <Code value={topic.id} />,
     Created: <Time value={topic.created_at} absolute />,
-    "Forked from": topic.fork?.parent,
+    "Forked from": topic.fork && <TopicLink name={topic.fork.parent} />,
     Links: topic.links?.join(", "),
     Attributes: config.attributes && <Pairs pairs={Object.entries(config.attributes)} />,
   };
@@ -86,11 +86,13 @@ export function TopicSettings({ topic }: { topic: Topic }) {
 }
 
 function QueueTopicSettings({ name }: { name: string }) {
-  const loaded = usePolling([name], () => api.getTopic(name), interval.never);
+  const loaded = usePolling([name], () => api.getTopic(name), interval.slow);
   return <Async of={loaded}>{(topic) => <TopicSettings topic={topic} />}</Async>;
 }
 
-export function SubscriptionSettings({ subscription: { topic, name, config, created_at, sns } }: { subscription: Subscription }) {
+/** withTopic adds the settings of the topic, for a queue that stands for both. */
+export function SubscriptionSettings({ subscription, withTopic }: { subscription: Subscription; withTopic?: boolean }) {
+  const { topic, name, config, created_at, sns } = subscription;
   const subscriber = sns && {
     Name: <Code value={name} />,
     Protocol: sns.protocol,
@@ -102,8 +104,8 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
   };
   const delivery = {
     Ordering: config.ordering === "key" ? "By key" : "None",
-    "Visibility timeout": or(config.visibility_timeout, duration, "Default"),
-    "Maximum latency": or(config.max_latency, duration, "Default (15 minutes)"),
+    "Visibility timeout": or(config.visibility_timeout, exactDuration, "Default"),
+    "Maximum latency": or(config.max_latency, exactDuration, "Default (15m)"),
     "In flight per segment": or(config.max_in_flight, (n) => `At most ${count(n)}`, "Default"),
     "In flight per key": or(config.max_in_flight_per_key, (n) => `At most ${count(n)}`, "No limit"),
     "Fair between keys": config.fair ? "Yes" : "No",
@@ -118,14 +120,14 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
     </ActionButton>
   );
   const failures = {
-    Backoff: config.backoff?.map(duration).join(", ") || "None",
-    "Backoff jitter": config.backoff_jitter ? `Up to ${Number((100 * config.backoff_jitter).toFixed(1))}% shorter` : "None",
+    Backoff: config.backoff?.map(exactDuration).join(", ") || "None",
+    "Backoff jitter": config.backoff_jitter ? `Up to ${Number((100 * config.backoff_jitter).toPrecision(12))}% shorter` : "None",
     "Maximum deliveries": or(config.max_deliveries, count, "No limit"),
     "Dead-letter topic": topicLink(config.dead_letter_topic),
   };
   const results = {
     "Result topic": topicLink(config.result_topic),
-    "Lookup by job ID": or(config.result_lookup, (n) => `For ${duration(n)}`, "Off"),
+    "Lookup by job ID": or(config.result_lookup, (n) => `For ${exactDuration(n)}`, "Off"),
     "Completion topic": topicLink(config.completion_topic),
   };
   return (
@@ -142,7 +144,7 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
       ) : (
         <HowToChange noun="subscription" />
       )}
-      {name === api.queueSubscription && <QueueTopicSettings name={topic} />}
+      {withTopic && <QueueTopicSettings name={topic} />}
     </>
   );
 }

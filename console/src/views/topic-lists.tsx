@@ -1,14 +1,15 @@
 // The triggers, schedules and reader groups of a topic.
 import * as api from "../api/routes";
 import type { Schedule, Trigger } from "../api/types";
-import { count, duration, now, plural } from "../lib/format";
+import { count, exactDuration, now, plural } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
-import { subscriptionHref, topicHref, useRoute } from "../lib/router";
+import { subscriptionHref, useRoute } from "../lib/router";
 import { can } from "../lib/session";
 import { command } from "../lib/shell";
 import { endpointOf } from "../lib/sns";
 import { Badge, Command, Pager } from "../ui/controls";
 import { Async, Card, Empty } from "../ui/layout";
+import { TopicLink } from "../ui/links";
 import { Table } from "../ui/table";
 import { Code, Count, None, Time } from "../ui/text";
 import { BodyPreview } from "./message-body";
@@ -28,7 +29,7 @@ function TriggerStatus({ trigger }: { trigger: Trigger }) {
 
 const isAsync = (trigger: Trigger) => trigger.mode === "async";
 
-const modeOf = (trigger: Trigger) => (isAsync(trigger) ? `Async, job timeout ${duration(trigger.job_timeout ?? 0)}` : "Sync");
+const modeOf = (trigger: Trigger) => (isAsync(trigger) ? `Async, job timeout ${exactDuration(trigger.job_timeout ?? 0)}` : "Sync");
 
 function RunningJobs({ trigger: { topic, subscription, health } }: { trigger: Trigger }) {
   if (!health.jobs) return <None />;
@@ -41,8 +42,11 @@ function RunningJobs({ trigger: { topic, subscription, health } }: { trigger: Tr
 
 function TriggerTarget({ trigger }: { trigger: Trigger }) {
   if (!trigger.forward) return <Code value={endpointOf(trigger.sns) ?? trigger.webhook?.url ?? trigger.lambda ?? trigger.command} />;
-  const { topic } = trigger.forward;
-  return <span>Forwards to {topic === "_hidden" ? "a topic outside your prefixes" : <a href={topicHref(topic)}>{topic}</a>}</span>;
+  return (
+    <span>
+      Forwards to <TopicLink name={trigger.forward.topic} />
+    </span>
+  );
 }
 
 export function Triggers({ topic }: { topic: string }) {
@@ -97,7 +101,7 @@ export function Schedules({ topic }: { topic: string }) {
   const { cursor } = useRoute().query;
   const loaded = usePolling([topic, cursor], () => api.listSchedules(topic, cursor), interval.slow);
   const recurrence = ({ cron, zone, interval }: Schedule) =>
-    cron ? <Code value={`${cron} (${zone ?? "UTC"})`} /> : `Every ${duration(interval ?? 0)}`;
+    cron ? <Code value={`${cron} (${zone ?? "UTC"})`} /> : `Every ${exactDuration(interval ?? 0)}`;
   return (
     <Card title="Schedules">
       <Async of={loaded}>

@@ -3,14 +3,16 @@ import { PauseButton, PurgeButton } from "../actions/delivery";
 import { SendButton } from "../actions/messages";
 import * as api from "../api/routes";
 import type { Topic } from "../api/types";
-import { bytes, count, duration } from "../lib/format";
+import { bytes, count, exactDuration } from "../lib/format";
 import { track, trackRow } from "../lib/history";
 import { usePolling } from "../lib/polling";
-import { topicHref, useRoute } from "../lib/router";
+import { jobQueueHref, topicHref, useRoute } from "../lib/router";
 import { can } from "../lib/session";
+import { acceptsMessages, hiddenName } from "../lib/topics";
 import { Badge, Pager } from "../ui/controls";
 import { ActionButton } from "../ui/dialog";
 import { Async, Card, Empty, PageHeader } from "../ui/layout";
+import { TopicLink } from "../ui/links";
 import { PerSecond, Stat } from "../ui/stats";
 import { Count } from "../ui/text";
 import { canUseDeadLetters, DeadLetters } from "./dead-letters";
@@ -47,7 +49,12 @@ export function TopicView({ name, tab }: { name: string; tab?: string }) {
   const found = loaded.error?.status === 404 ? undefined : loaded.data;
   const badges = (
     <>
-      <span class="tag">{found?.sns_topic ? "SNS topic" : "Topic"}</span>
+      <span class="tag">{found?.link ? "Link" : found?.sns_topic ? "SNS topic" : "Topic"}</span>
+      {found?.link && (
+        <span class="muted">
+          to <TopicLink name={found.link.target} />
+        </span>
+      )}
       {found?.paused && <Badge>Paused</Badge>}
       {found?.state === "open" && (found.backlog_bytes ?? 0) >= (found.config.max_backlog_bytes ?? Infinity) && (
         <Badge tone="error">Backlog full</Badge>
@@ -59,9 +66,14 @@ export function TopicView({ name, tab }: { name: string; tab?: string }) {
   return (
     <>
       <PageHeader title={name} parents={[["Overview", "#/"]]} badges={badges}>
+        {found?.job_queue && can("getJobQueue", found.job_queue.name) && (
+          <a class="button quiet" href={jobQueueHref(found.job_queue.name)}>
+            View its {found.job_queue.backfill ? "backfill" : "job queue"}
+          </a>
+        )}
         {found && can("pauseTopic", found.link?.target ?? name) && <PauseButton topic={name} paused={found.paused} />}
-        {found && can("purgeTopic", found.link?.target ?? name) && <PurgeButton topic={name} />}
-        {found?.state === "open" && <SendButton topic={name} />}
+        {found && !found.link && <PurgeButton topic={name} />}
+        {found && acceptsMessages(found) && <SendButton topic={name} />}
       </PageHeader>
       <Async of={loaded}>{(topic) => <Tabs tabs={tabs(topic, name)} current={tab} href={(path) => topicHref(name, path)} />}</Async>
     </>
@@ -69,7 +81,9 @@ export function TopicView({ name, tab }: { name: string; tab?: string }) {
 }
 
 function Status({ topic }: { topic: Topic }) {
-  const { name, messages, segments, config } = topic;
+  const { messages, segments, config, link } = topic;
+  // The overview has rows under the name of a link only if its topic is hidden.
+  const name = link?.target === hiddenName ? link.name : (link?.target ?? topic.name);
   const { cursor } = useRoute().query;
   const overview = usePolling([name, cursor], () => api.getOverview({ topic: name, cursor, limit: 25 }));
   const firstRow = overview.data?.rows[0];
@@ -88,7 +102,7 @@ function Status({ topic }: { topic: Topic }) {
         <Stat label="Stored" history={track(`${name}/stored`, topic, messages.stored)}>
           <Count value={messages.stored} />
         </Stat>
-        <Stat label="Size" note={config.retention?.age ? `Kept for ${duration(config.retention.age)}` : "No age limit"}>
+        <Stat label="Size" note={config.retention?.age ? `Kept for ${exactDuration(config.retention.age)}` : "No age limit"}>
           {bytes(messages.bytes)}
         </Stat>
         <Stat label="Delayed" history={track(`${name}/delayed`, topic, messages.delayed)}>
@@ -124,7 +138,7 @@ function Status({ topic }: { topic: Topic }) {
           )}
         </Async>
       </Card>
-      <Segments topic={topic} />
+      <Segments topic={{ ...topic, name }} />
     </>
   );
 }

@@ -4,12 +4,12 @@ import { request } from "node:http";
 import { listen, proxyHost, test } from "./support/browser.js";
 import { button, confirm, field, heading, link, shows, signIn, view, visit } from "./support/page.js";
 import { startSample } from "./support/sample.js";
-import { Server, startProgram, tokens } from "./support/server.js";
+import { Server, tokens } from "./support/server.js";
 
 const confidential = "confidential-4711";
 
 /** The buttons that change nothing on the server. Any other button is an action. */
-const harmless = /^(Copy |Close message|Search$|Open$|Try again$|Load more$|Dismiss$)/;
+const harmless = /^(Copy |Close (message|job)|Search$|Open$|Try again$|Load more$|Download$|Dismiss$)/;
 
 async function actionButtons(page) {
   // The buttons in the headings of a table only sort it.
@@ -56,7 +56,17 @@ test("a token with the right monitor sees the diagnosis, and no message", async 
   await signIn(page, "monitor");
   const rejected = [];
   page.on("response", (response) => response.status() === 403 && rejected.push(response.url()));
-  for (const name of ["overview", "subscription", "failing trigger", "triggers", "schedules", "message", "delayed", "dead letters"]) {
+  for (const name of [
+    "overview",
+    "job queue",
+    "subscription",
+    "failing trigger",
+    "triggers",
+    "schedules",
+    "message",
+    "delayed",
+    "dead letters",
+  ]) {
     const { path, shows: text } = views[name];
     await visit(page, path, path.includes("?id=") ? "Not permitted" : text);
     assert(!(await page.content()).includes(confidential), `${name} shows the content of a message`);
@@ -122,17 +132,10 @@ test("a proxy that refuses a large message is named as the cause", async (t, ope
   await shows(page.getByRole("dialog").getByRole("alert"), "client_max_body_size");
 });
 
-async function startConsole(t, server, ...flags) {
-  const args = ["console", "--endpoint", server.url, ...flags];
-  const program = await startProgram(args, /(http:\S+#secret=\S+)/, { env: { SPILLWAY_TOKEN: tokens.admin } });
-  t.after(program.stop);
-  return program;
-}
-
 test("spillway console lends its credentials only to the address that it prints", async (t, open) => {
   const server = await Server.start(t, { tokens: true });
   await server.topic("orders");
-  const program = await startConsole(t, server);
+  const program = await server.console(t);
   const [address, secret] = program.url.split("#secret=");
   await heading(await open(address), "Sign in").waitFor();
 
@@ -150,7 +153,7 @@ test("spillway console lends its credentials only to the address that it prints"
 test("spillway console --read-only offers no actions", async (t, open) => {
   const server = await Server.start(t, { tokens: true });
   await server.topic("orders", { messages: ["order 17"] });
-  const page = await open((await startConsole(t, server, "--read-only")).url);
+  const page = await open((await server.console(t, "--read-only")).url);
   await shows(page, "Read-only");
   await visit(page, "topics/orders/messages", "order 17");
   assert.deepEqual(await actionButtons(page), []);

@@ -17,18 +17,18 @@ type result struct {
 	Seconds     float64
 }
 
-func TestInBrowser(t *testing.T) { runInBrowser(t) }
+func TestInBrowser(t *testing.T) { runInBrowser(t, process.Build(t)) }
 
 // TestInBrowser_Smoke runs one short scenario, which needs only what tools/chromium installs.
-func TestInBrowser_Smoke(t *testing.T) { runInBrowser(t, "smoke.test.js") }
+func TestInBrowser_Smoke(t *testing.T) { runInBrowser(t, process.Build(t), "smoke.test.js") }
 
 // runInBrowser runs the tests of the given files, or of all files, and reports each as a subtest.
-func runInBrowser(t *testing.T, files ...string) {
+func runInBrowser(t *testing.T, binary string, files ...string) {
 	t.Helper()
 	args := append([]string{"--test-reporter", "./support/reporter.js", "main.js"}, files...)
 	cmd := exec.CommandContext(t.Context(), "node", args...) // #nosec G204 -- the arguments are constants
 	var stderr bytes.Buffer
-	cmd.Env, cmd.Stderr = append(cmd.Environ(), "SPILLWAY_BINARY="+process.Build(t)), &stderr
+	cmd.Env, cmd.Stderr = append(cmd.Environ(), "SPILLWAY_BINARY="+binary), &stderr
 	out, err := cmd.Output()
 	count := 0
 	for line := range bytes.Lines(out) {

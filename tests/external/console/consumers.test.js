@@ -6,17 +6,11 @@ import { eventually, Server } from "./support/server.js";
 
 const workers = "topics/orders/subscriptions/workers";
 
-async function claimAs(server, name, count) {
-  const headers = { "Content-Type": "application/json", "Spillway-Consumer": name };
-  const body = JSON.stringify({ max_messages: count, visibility_timeout: 3600 });
-  assert((await fetch(`${server.url}/v1/${workers}/claims`, { method: "POST", headers, body })).ok);
-}
-
 test("consumers: holders and idle pollers are listed, also after a restart", async (t, open) => {
   const server = await Server.start(t);
   await server.topic("orders", { workers: {}, messages: ["a", "b"] });
-  await claimAs(server, "<b>holder</b>", 2);
-  for (let i = 10; i < 21; i++) await claimAs(server, `idle:${i}`, 1);
+  await server.claim("orders", 2, "<b>holder</b>");
+  for (let i = 10; i < 21; i++) await server.claim("orders", 1, `idle:${i}`);
   await server.stop();
   await server.resume();
 
@@ -31,8 +25,8 @@ test("consumers: holders and idle pollers are listed, also after a restart", asy
 test("consumers: a silent one is marked", async (t, open) => {
   const server = await Server.start(t);
   await server.topic("orders", { workers: {}, messages: ["a", "b", "c"] });
-  await claimAs(server, "billing-7d9f6c5b8-x2kqp:1", 2);
-  await claimAs(server, "web-2:4182", 1);
+  await server.claim("orders", 2, "billing-7d9f6c5b8-x2kqp:1");
+  await server.claim("orders", 1, "web-2:4182");
   // Real silence takes minutes. Package diagnose tests the rule on a simulated clock.
   const json = await server.api("GET", workers);
   json.status.consumers[0].silent = true;

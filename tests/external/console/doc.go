@@ -2,10 +2,11 @@
 // files in this folder, which use Playwright and axe; console_test.go runs them and reports each as a subtest.
 // site.test.js tests the manual's site in the same browser, after `make docs`.
 //
-// Every test has its own server. It fails if the page reports an error, violates the content
-// security policy or sends a request to another origin. Tests find elements by role and name, as a screen reader does.
+// Every test has its own server, except that TestInBrowser_Cluster repeats some on two shared ones. A test fails if the page
+// reports an error, violates the content security policy or sends a request to another origin. Tests find elements by role
+// and name, as a screen reader does.
 //
-// The tests need the build tag browser, because they require Node.js and what tools/chromium installs. Run them with
-// `make test-console`. The variable ONLY selects tests by a regular expression, and SCREENSHOTS names a folder that
-// receives a picture of each view and of each failure.
+// The tests need the build tag browser, because they require Node.js and what tools/chromium installs. The cluster also needs
+// the tag postgres and `tools/servers postgresql minio`. Run them with `make test-console`. The variable ONLY selects tests by a
+// regular expression, and SCREENSHOTS names a folder that receives a picture of each view and of each failure.
 package console

@@ -27,7 +27,7 @@ test("jobs: a running job is counted, listed and can be skipped", async (t, open
   const headers = await pending.getByRole("columnheader").allTextContents();
   const cells = await pending.getByRole("row").filter({ hasText: id }).locator("th, td").allTextContents();
   assert.match(cells[headers.indexOf("Job age")], /^\d/);
-  assert.match(cells[headers.indexOf("Deadline")], /^in \d/);
+  assert.match(cells[headers.indexOf("Next attempt")], /^times out in \d/);
 
   await page.getByRole("button", { name: `Skip ${id}` }).click();
   await shows(page, "This skips 1 message");

@@ -22,7 +22,7 @@ test("browse, search, jump to an ID and follow", async (t, open) => {
   await field(page, "Key").fill("k 3&é");
   await button(page, "Search").click();
   await shows(page, "Examined 70 messages, showing 7");
-  await field(page, "Header").fill("n=a+43");
+  await field(page, "Header").fill("n: a+43");
   await button(page, "Search").click();
   await shows(page, "Examined 70 messages, showing 1");
   await page.reload(); // the search is in the URL
@@ -35,7 +35,10 @@ test("browse, search, jump to an ID and follow", async (t, open) => {
   await region(page, "Message").waitFor({ state: "hidden" });
 
   await link(page, "Follow live").click();
-  await shows(listed.first(), "body-69.");
+  await server.produce("orders", [{ ...messages[43], body: "same key" }]);
+  await shows(page, "showing 2"); // the search stays
+  await link(page, "Clear").click();
+  await shows(listed.first(), "same key");
   await server.produce("orders", ["just now"]);
   await shows(listed.first(), "just now");
 });

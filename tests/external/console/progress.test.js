@@ -1,7 +1,7 @@
-// A subscription's page shows the progress and the end of a backfill, and how to retry its failed jobs.
+// A subscription's page shows the progress and the end of a sealed topic, and where its failed jobs can go.
 import assert from "node:assert/strict";
 import { test } from "./support/browser.js";
-import { button, confirm, field, link, region, shows, view, visit } from "./support/page.js";
+import { button, confirm, field, link, region, shows, showsFact, view, visit } from "./support/page.js";
 import { Server } from "./support/server.js";
 
 const path = "topics/videos/subscriptions/workers";
@@ -12,18 +12,11 @@ async function finish(server, count) {
   await server.api("POST", `${path}/ack`, { receipts });
 }
 
-/** Waits until a labelled value of the element matches. */
-const showsFact = (within, label, value) =>
-  within
-    .locator("dl > div")
-    .filter({ hasText: new RegExp(`^${label}${value}$`) })
-    .waitFor();
-
 test("progress: totals, the time left and the announcement", async (t, open) => {
   const server = await Server.start(t);
   for (const name of ["results", "ends", "dead"]) await server.topic(name);
   const workers = { result_topic: "results", result_lookup: 3600, completion_topic: "ends", max_deliveries: 1, dead_letter_topic: "dead" };
-  await server.topic("videos", { config: { attributes: { "created-by": "backfill" } }, workers, messages: [..."abcde"] });
+  await server.topic("videos", { workers, messages: [..."abcde"] });
   await server.fail("videos", 1, { reason: "no such codec" });
 
   const page = await open(view(server, path));
@@ -34,14 +27,14 @@ test("progress: totals, the time left and the announcement", async (t, open) => 
   await showsFact(progress, "Succeeded", "2");
   await showsFact(progress, "Dead-lettered", "1");
   await showsFact(progress, "Remaining", "2");
-  await showsFact(progress, "Time left", "About \\d.*");
+  await showsFact(progress, "Time left", "Unknown");
   assert.equal(await progress.getByRole("progressbar").evaluate((bar) => bar.position), 3 / 5);
 
   await finish(server, 2);
   await shows(progress, "Finished 5 of 5. The topic is sealed");
   await showsFact(progress, "Announced", "(?!Not yet).+");
 
-  await visit(page, `${path}/dead-letters`, "spillway backfill retry videos");
+  await visit(page, `${path}/dead-letters`, "cannot return to it");
   await button(page, "Discard all").waitFor();
   assert.equal(await page.getByRole("button", { name: /^Redrive/ }).count(), 0);
 

@@ -1,4 +1,5 @@
 // Finds the parts of the page by role and name.
+import { readFile } from "node:fs/promises";
 import { tokens } from "./server.js";
 
 /** Returns the URL of a view. */
@@ -19,6 +20,19 @@ export const rows = (page, name) =>
 
 /** Waits until the text is shown within a page or an element. */
 export const shows = (within, text) => within.getByText(text).first().waitFor();
+
+/** Waits until a labelled value matches a regular expression. */
+export const showsFact = (within, label, value) =>
+  within
+    .locator("dl > div")
+    .filter({ hasText: new RegExp(`^${label}${value}$`) })
+    .waitFor();
+
+/** Presses the button Download within an element, and returns the file that the browser has saved. */
+export async function download(page, within) {
+  const [file] = await Promise.all([page.waitForEvent("download"), button(within, "Download").click()]);
+  return readFile(await file.path());
+}
 
 /** Opens another view in the same page, and waits until it has loaded and shows the text. */
 export async function visit(page, path, text) {

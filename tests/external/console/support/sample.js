@@ -33,6 +33,16 @@ export async function startSample(t, text, options) {
   await server.api("PUT", "topics/mails/subscriptions/workers/trigger", { webhook });
   await eventually(async () => (await server.status("mails")).problems.find((problem) => problem.code === "trigger_failing").cause);
 
+  await server.shell("spillway job-queue create videos");
+  const [, job] = await server.produce("videos", [message, message]);
+  await server.fail("videos", 1, { dead_letter: true, reason: text });
+  const [{ receipt }] = await server.claim("videos", 1);
+  await server.api("POST", "topics/videos/subscriptions/workers/extend", {
+    receipts: [receipt],
+    visibility_timeout: 3600,
+    progress: { percent: 40, text },
+  });
+
   const workers = "topics/orders/subscriptions/workers";
   const views = {
     overview: { path: "", shows: "Key blocked" },
@@ -49,6 +59,8 @@ export async function startSample(t, text, options) {
     subscription: { path: workers, shows: "Key blocked", content: true },
     "failing trigger": { path: "topics/mails/subscriptions/workers", shows: "Trigger failing" },
     "subscription settings": { path: `${workers}/settings`, shows: "Visibility timeout" },
+    "job queue": { path: "job-queues/videos", shows: "Workers", content: true },
+    job: { path: `job-queues/videos?id=${job}`, shows: "Show body", content: true },
     queue: { path: "queues/clicks", shows: "No problems found" },
     "empty list": { path: "topics/dead/schedules", shows: "No schedules" },
     "missing topic": { path: "topics/missing", shows: "Not found" },

@@ -79,6 +79,15 @@ export class Server {
     return server;
   }
 
+  /** Starts a server with tokens, unless the tests run on the servers of cluster_test.go, which they then share. */
+  static async startOrJoinCluster(t) {
+    const { CLUSTER_URL: url, CLUSTER_TOKEN: token, CLUSTER_BUCKET_URL: bucketUrl } = process.env;
+    if (!url) return Server.start(t, { tokens: true });
+    const folder = await mkdtemp(join(tmpdir(), "spillway-console-"));
+    t.after(() => rm(folder, { recursive: true }));
+    return Object.assign(new Server(), { url, token, bucketUrl, folder });
+  }
+
   /** Starts the process. After stop, it uses the same address and data as before. */
   async resume() {
     const listen = this.url ? new URL(this.url).host : "127.0.0.1:0";
@@ -100,8 +109,8 @@ export class Server {
   }
 
   /** Calls the API at a path below /v1/, and returns the response's JSON. An error response throws. */
-  async api(method, path, body) {
-    const headers = { "Content-Type": "application/json", ...(this.token && { Authorization: `Bearer ${this.token}` }) };
+  async api(method, path, body, moreHeaders) {
+    const headers = { ...moreHeaders, "Content-Type": "application/json", ...(this.token && { Authorization: `Bearer ${this.token}` }) };
     const response = await fetch(`${this.url}/v1/${path}`, { method, headers, body: body && JSON.stringify(body) });
     const text = await response.text();
     assert(response.ok, `${method} ${path}: ${response.status} ${text}`);
@@ -114,6 +123,23 @@ export class Server {
     const running = promisify(execFile)("sh", ["-c", line], { cwd: this.folder, env });
     running.child.stdin.end();
     return (await running).stdout;
+  }
+
+  /** Runs a command of the program until the test t ends. */
+  background(t, ...args) {
+    const env = { ...environment, SPILLWAY_ENDPOINT: this.url, SPILLWAY_TOKEN: this.token };
+    const child = spawn(binary, args, { cwd: this.folder, env, stdio: "ignore" });
+    children.add(child);
+    t.after(() => child.kill("SIGKILL"));
+  }
+
+  /** Runs `spillway console` for this server until the test t ends. */
+  async console(t, ...flags) {
+    const program = await startProgram(["console", "--endpoint", this.url, ...flags], /(http:\S+#secret=\S+)/, {
+      env: { SPILLWAY_TOKEN: this.token },
+    });
+    t.after(program.stop);
+    return program;
   }
 
   /** Creates a topic, and a subscription "workers" if there are settings for one. It returns the IDs of the messages. */
@@ -131,9 +157,10 @@ export class Server {
   }
 
   /** Claims messages from "workers" for an hour. */
-  async claim(topic, count) {
+  async claim(topic, count, consumer) {
     const request = { max_messages: count, visibility_timeout: 3600 };
-    return (await this.api("POST", `topics/${topic}/subscriptions/workers/claims`, request)).messages;
+    return (await this.api("POST", `topics/${topic}/subscriptions/workers/claims`, request, consumer && { "Spillway-Consumer": consumer }))
+      .messages;
   }
 
   /** Claims messages from "workers", and releases them as failed. */
