@@ -113,7 +113,8 @@ function Purge(target: Target) {
         {({ amount, details, rest }) => (
           <>
             <p>
-              <strong>{amount}</strong>: {details}. Messages that arrive before you confirm are purged too.
+              <strong>{amount}</strong>: {details}. Messages that arrive before you confirm are purged too. Those in flight keep their
+              claims, so their consumers are not stopped.
             </p>
             <p>{rest}</p>
           </>

@@ -133,9 +133,9 @@ const actions = {
   "purge a subscription": {
     path: workers,
     press: "Purge",
-    says: "This skips 6 messages",
+    says: /This skips 6 messages.*in flight keep their claims/,
     read: async (server) => [await counts(server), (await server.bodies("orders")).length],
-    want: ["0 ready, 0 in flight, 0 waiting, dead letters:", 6],
+    want: ["0 ready, 2 in flight, 0 waiting, dead letters:", 6],
   },
   "release one": pending("Release", "inFlight", "releases 1 message", "3 ready, 1 in flight, 2 waiting, dead letters:"),
   "release all": pending("Release", "all", "releases 2 messages", "4 ready, 0 in flight, 2 waiting, dead letters:"),

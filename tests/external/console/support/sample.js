@@ -40,7 +40,7 @@ export async function startSample(t, text, options) {
   await server.api("POST", "topics/videos/subscriptions/workers/extend", {
     receipts: [receipt],
     visibility_timeout: 3600,
-    progress: { percent: 40, text },
+    progress: [{ receipt, value: { percent: 40, text } }],
   });
 
   const workers = "topics/orders/subscriptions/workers";
