@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -13,18 +14,24 @@ import (
 
 const (
 	cdkWorkspace = "sdk/cdk"
-	// maxPyPIFile is the size of the largest file that PyPI accepts, unless it has raised a project's limit.
-	maxPyPIFile = 100 << 20
+	// maxPackageBytes keeps each package well below PyPI's limit of 100 MiB, so that growth is noticed while there is still room.
+	maxPackageBytes = 60_000_000
 )
 
 // cdkPackage is a jsii package: its folder in the workspace, and its names on npm and in the files for PyPI.
-type cdkPackage struct{ folder, name, python string }
+type cdkPackage struct {
+	folder, name, python string
+	// arch is set for a package with the functions of one architecture.
+	arch string
+}
 
-// cdkPackages returns the packages, each after the one that it depends on.
+// cdkPackages returns the packages, each after those that it depends on.
 func cdkPackages() []cdkPackage {
 	return []cdkPackage{
-		{"library", "spillway-cdk", "spillway_cdk"},
-		{"deployment", "spillway-cdk-deployment", "spillway_cdk_deployment"},
+		{"library", "spillway-cdk", "spillway_cdk", ""},
+		{"functions-arm64", "spillway-cdk-functions-arm64", "spillway_cdk_functions_arm64", "arm64"},
+		{"functions-amd64", "spillway-cdk-functions-amd64", "spillway_cdk_functions_amd64", "amd64"},
+		{"deployment", "spillway-cdk-deployment", "spillway_cdk_deployment", ""},
 	}
 }
 
@@ -37,7 +44,7 @@ func (b *builder) cdkPackages(ctx context.Context, work string) error {
 	if err := b.copyCDKWorkspace(workspace); err != nil {
 		return err
 	}
-	if err := b.addFunctions(ctx, work, filepath.Join(workspace, "deployment")); err != nil {
+	if err := b.addFunctions(ctx, work, workspace); err != nil {
 		return err
 	}
 	npm := func(args ...string) []string { return append([]string{"npm", "--prefix", workspace}, args...) }
@@ -45,8 +52,9 @@ func (b *builder) cdkPackages(ctx context.Context, work string) error {
 	if err := executeAll(ctx, execute,
 		npm("ci", "--prefer-offline"),
 		npm("pkg", "set", "version="+version, "--workspaces"),
-		// The deployment works only with the library of the same release.
-		npm("pkg", "set", "peerDependencies.spillway-cdk="+version, "devDependencies.spillway-cdk="+version, "--workspace", "deployment"),
+		// The deployment works only with the packages of the same release.
+		npm("pkg", "set", "peerDependencies.spillway-cdk="+version, "devDependencies.spillway-cdk="+version,
+			"dependencies.spillway-cdk-functions-arm64="+version, "dependencies.spillway-cdk-functions-amd64="+version, "--workspace", "deployment"),
 		npm("run", "build", "--workspaces"),
 		npm("pack", "--workspaces", "--pack-destination", b.dir),
 	); err != nil {
@@ -54,6 +62,9 @@ func (b *builder) cdkPackages(ctx context.Context, work string) error {
 	}
 	for _, p := range cdkPackages() {
 		if err := b.cdkWheel(ctx, workspace, p); err != nil {
+			return err
+		}
+		if err := errors.Join(checkPackageSize(b.path(b.cdkNPMFile(p))), checkPackageSize(b.path(b.cdkWheelFile(p)))); err != nil {
 			return err
 		}
 	}
@@ -74,8 +85,8 @@ func (b *builder) copyCDKWorkspace(to string) error {
 	return nil
 }
 
-// addFunctions unpacks the AWS archive into the deployment package. It builds an archive unless the release has one.
-func (b *builder) addFunctions(ctx context.Context, work, pkg string) error {
+// addFunctions unpacks the AWS archive into the packages. It builds an archive unless the release has one.
+func (b *builder) addFunctions(ctx context.Context, work, workspace string) error {
 	source := *b
 	if !slices.Contains(b.artifacts, "aws") {
 		source.dir = work
@@ -88,11 +99,34 @@ func (b *builder) addFunctions(ctx context.Context, work, pkg string) error {
 		return err
 	}
 	defer func() { _ = archive.Close() }()
-	dir := filepath.Join(pkg, "release")
-	if err := os.CopyFS(dir, archive); err != nil {
-		return err
+	return distribute(archive, workspace)
+}
+
+// distribute gives the deployment's package the template, and that of each architecture its functions and their notices.
+func distribute(archive fs.FS, workspace string) error {
+	extract := func(name string, folder ...string) error {
+		data, err := fs.ReadFile(archive, name)
+		if err != nil {
+			return err
+		}
+		dir := filepath.Join(workspace, filepath.Join(folder...))
+		if err := os.MkdirAll(dir, 0o750); err != nil {
+			return err
+		}
+		return writeFile(filepath.Join(dir, name), string(data))
 	}
-	return errors.Join(os.Remove(filepath.Join(dir, licenseFile)), os.Rename(filepath.Join(dir, noticesFile), filepath.Join(pkg, noticesFile)))
+	errs := []error{extract("template.json", "deployment", "release")}
+	for _, p := range cdkPackages() {
+		if p.arch == "" {
+			continue
+		}
+		functions, err := fs.Glob(archive, "*-"+p.arch+"-*.zip")
+		errs = append(errs, err, extract(noticesFile, p.folder))
+		for _, name := range functions {
+			errs = append(errs, extract(name, p.folder, "release"))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // cdkWheel generates the Python package, which wraps the npm package, and builds it with the pinned build backend.
@@ -103,23 +137,19 @@ func (b *builder) cdkWheel(ctx context.Context, workspace string, p cdkPackage) 
 	if _, err := execute(ctx, filepath.Join(workspace, "node_modules", ".bin", "jsii-pacmak"), dir, "--code-only", "--targets=python"); err != nil {
 		return err
 	}
-	if p.folder == "deployment" { // setuptools puts files named NOTICE* beside the license
+	if p.arch != "" { // setuptools puts files named NOTICE* beside the license
 		if err := copyFile(filepath.Join(dir, noticesFile), filepath.Join(project, "NOTICE")); err != nil {
 			return err
 		}
 	}
-	if err := b.buildPython(ctx, project, "--wheel"); err != nil {
-		return err
-	}
-	return checkPyPILimit(b.path(b.cdkWheelFile(p)))
+	return b.buildPython(ctx, project, "--wheel")
 }
 
-// checkPyPILimit fails the build for a file that PyPI would refuse after other parts of the release are published.
-func checkPyPILimit(file string) error {
+func checkPackageSize(file string) error {
 	info, err := os.Stat(file) //nolint:gosec // a file in the output folder that the caller names
-	if err == nil && info.Size() > maxPyPIFile {
-		return fmt.Errorf("%s has %d bytes, and PyPI accepts %d: shrink the functions, or have PyPI raise the project's limit and then raise maxPyPIFile",
-			filepath.Base(file), info.Size(), maxPyPIFile)
+	if err == nil && info.Size() >= maxPackageBytes {
+		return fmt.Errorf("%s has %d bytes, and must have fewer than %d: shrink the functions, or divide them among more packages",
+			filepath.Base(file), info.Size(), maxPackageBytes)
 	}
 	return err
 }

@@ -136,13 +136,15 @@ func TestPublish(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := map[string]string{
-				"files":                            "20",
+				"files":                            "24",
 				"GitHub":                           c.gitHub,
 				image + c.tag:                      imageFile,
 				"oci://ghcr.io/spillway-mq/charts": "spillway-" + c.tag[1:] + ".tgz",
 				"PyPI": fmt.Sprintf("spillway_mq-%s-py3-none-any.whl;spillway_mq-%[1]s.tar.gz;"+
-					"spillway_cdk-%[1]s-py3-none-any.whl;spillway_cdk_deployment-%[1]s-py3-none-any.whl;", c.python),
-				"npm": fmt.Sprintf("spillway-mq-%s.tgz as %s;spillway-cdk-%[1]s.tgz as %[2]s;spillway-cdk-deployment-%[1]s.tgz as %[2]s;", c.tag[1:], c.npmTag),
+					"spillway_cdk-%[1]s-py3-none-any.whl;spillway_cdk_functions_arm64-%[1]s-py3-none-any.whl;"+
+					"spillway_cdk_functions_amd64-%[1]s-py3-none-any.whl;spillway_cdk_deployment-%[1]s-py3-none-any.whl;", c.python),
+				"npm": fmt.Sprintf("spillway-mq-%s.tgz as %s;spillway-cdk-%[1]s.tgz as %[2]s;spillway-cdk-functions-arm64-%[1]s.tgz as %[2]s;"+
+					"spillway-cdk-functions-amd64-%[1]s.tgz as %[2]s;spillway-cdk-deployment-%[1]s.tgz as %[2]s;", c.tag[1:], c.npmTag),
 			}
 			if c.npmTag == "latest" {
 				want[image+"latest"] = imageFile

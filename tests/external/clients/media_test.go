@@ -45,7 +45,9 @@ func TestMediaExampleTypes_Smoke(t *testing.T) {
 	run(t, ".", append(append([]string{"cp"}, mediaSources(t)...), dir))
 	must(t, os.Symlink(filepath.Join(tools, "media", "node_modules"), filepath.Join(dir, "node_modules")))
 	// Copies share the example's aws-cdk-lib. The classes of two installations would be incompatible.
-	for name, source := range map[string]string{"sdk": "typescript", "library": "cdk/library", "deployment": "cdk/deployment"} {
+	for name, source := range map[string]string{
+		"sdk": "typescript", "library": "cdk/library", "deployment": "cdk/deployment", "arm64": "cdk/functions-arm64", "amd64": "cdk/functions-amd64",
+	} {
 		must(t, os.Mkdir(filepath.Join(dir, name), 0o700))
 		run(t, "../../../sdk/"+source, []string{"cp", "-R", "src", "package.json", filepath.Join(dir, name)})
 	}
@@ -55,6 +57,8 @@ func TestMediaExampleTypes_Smoke(t *testing.T) {
 	write(t, dir+"/check.json", `{"extends": "./tsconfig.json", "include": ["*.ts"], "compilerOptions": {"paths": {
 		"spillway-mq": ["./sdk/types/node.d.ts"],
 		"spillway-cdk": ["./library/src/index.ts"],
+		"spillway-cdk-functions-arm64": ["./arm64/src/index.ts"],
+		"spillway-cdk-functions-amd64": ["./amd64/src/index.ts"],
 		"spillway-cdk-deployment": ["./deployment/src/index.ts"]
 	}}}`)
 	run(t, dir, []string{"node_modules/.bin/tsc", "--project", "check.json"})

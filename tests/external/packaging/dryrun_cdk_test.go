@@ -35,7 +35,7 @@ func (c *candidate) testCDKTypeScript(t *testing.T, library string) {
 	onlyMatch(t, dir+"/node_modules/spillway*")
 	checkServiceStack(t, compileAndSynthesize("service"))
 
-	install(onlyMatch(t, c.dir+"/spillway-cdk-deployment-*.tgz"))
+	install(c.withFunctions(t, "-", "-*.tgz")...)
 	c.checkQueueStack(t, compileAndSynthesize("queue_stack"))
 
 	for _, name := range []string{"spillway-cdk", "spillway-cdk-deployment"} {
@@ -48,7 +48,17 @@ func (c *candidate) testCDKTypeScript(t *testing.T, library string) {
 		read(t, installed+"LICENSE")
 		c.checkREADME(t, read(t, installed+"README.md"), "# "+name+"\n")
 	}
-	read(t, dir+"/node_modules/spillway-cdk-deployment/THIRD_PARTY_NOTICES")
+	for _, arch := range []string{"arm64", "amd64"} {
+		read(t, dir+"/node_modules/spillway-cdk-functions-"+arch+"/THIRD_PARTY_NOTICES")
+	}
+}
+
+// withFunctions returns the files of the deployment's package and of those that have its functions. separator joins the words of their names.
+func (c *candidate) withFunctions(t *testing.T, separator, suffix string) (files []string) {
+	for _, name := range []string{"spillway-cdk-deployment", "spillway-cdk-functions-arm64", "spillway-cdk-functions-amd64"} {
+		files = append(files, onlyMatch(t, c.dir+"/"+strings.ReplaceAll(name, "-", separator)+suffix))
+	}
+	return files
 }
 
 // testCDKPython takes the wheel of the library.
@@ -61,7 +71,8 @@ func (c *candidate) testCDKPython(t *testing.T, library string) {
 	onlyMatch(t, packages+"spillway*.dist-info")
 	checkServiceStack(t, synthesize(t, commandIn(t, dir, python, "service.py")))
 
-	c.pipInstall(t, dir, "spillway-cdk-deployment", onlyMatch(t, c.dir+"/spillway_cdk_deployment-*.whl"))
+	wheels := c.withFunctions(t, "_", "-*.whl")
+	c.pipInstall(t, dir, "spillway-cdk-deployment", wheels...)
 	c.checkQueueStack(t, synthesize(t, commandIn(t, dir, python, "queue_stack.py")))
 
 	for _, name := range []string{"spillway-cdk", "spillway-cdk-deployment"} {
@@ -69,7 +80,9 @@ func (c *candidate) testCDKPython(t *testing.T, library string) {
 		read(t, info+"/licenses/LICENSE")
 		c.checkREADME(t, read(t, info+"/METADATA"), "# "+name+"\n")
 	}
-	onlyMatch(t, packages+"spillway_cdk_deployment-*.dist-info/licenses/NOTICE")
+	for _, arch := range []string{"arm64", "amd64"} {
+		onlyMatch(t, packages+"spillway_cdk_functions_"+arch+"-*.dist-info/licenses/NOTICE")
+	}
 }
 
 // pinnedVersion returns the version of a development dependency of the npm package in dir.

@@ -1,18 +1,20 @@
-// Reads the folder `release`, which tools/release fills with the template and the functions' archives.
+// Reads the folders `release`, which tools/release fills: this package's has the template, and each architecture has a package for its archives.
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { Asset } from 'aws-cdk-lib/aws-s3-assets';
 import { CfnInclude } from 'aws-cdk-lib/cloudformation-include';
 import { Construct } from 'constructs';
+import * as amd64 from 'spillway-cdk-functions-amd64';
+import * as arm64 from 'spillway-cdk-functions-arm64';
 import { JsonObject, Template } from './template';
 
-const FOLDER = path.join(__dirname, '..', 'release');
+const ARCHIVE_FOLDERS: Record<string, string> = { arm64: arm64.Archives.FOLDER, amd64: amd64.Archives.FOLDER };
 
 export function readTemplate(): Template {
-  const file = path.join(FOLDER, 'template.json');
+  const file = path.join(__dirname, '..', 'release', 'template.json');
   if (!fs.existsSync(file)) {
-    throw new Error('this copy of spillway-cdk-deployment has no functions: install the package that `make release ARTIFACTS=cdk` builds');
+    throw new Error('this copy of spillway-cdk-deployment has no template: install the packages that `make release ARTIFACTS=cdk` builds');
   }
   return JSON.parse(fs.readFileSync(file, 'utf8'));
 }
@@ -23,7 +25,7 @@ export function addArchives(scope: Construct, template: Template, arch: string):
   const assets = Object.keys(row)
     .filter((name) => row[name].endsWith('.zip'))
     .map((name) => {
-      const asset = new Asset(scope, name, { path: path.join(FOLDER, row[name]), displayName: `${scope.node.path}/${name}` });
+      const asset = new Asset(scope, name, { path: path.join(ARCHIVE_FOLDERS[arch], row[name]), displayName: `${scope.node.path}/${name}` });
       row[name] = asset.s3ObjectKey;
       return asset;
     });

@@ -1,4 +1,4 @@
-// Fills the folder `release` with the real template and a placeholder for each archive, so that the tests compile no function.
+// Fills the folders `release` with the real template and a placeholder for each archive, so that the tests compile no function.
 const { execFileSync } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
@@ -14,3 +14,11 @@ for (const name of ['produce', 'consume', 'leader', 'compactor', 'sqs', 'provide
   }
 }
 execFileSync('go', ['run', './infra', '-release', release], { cwd: root, stdio: ['ignore', 2, 2] });
+for (const arch of ['arm64', 'amd64']) {
+  const folder = path.join(__dirname, '..', '..', `functions-${arch}`, 'release');
+  fs.rmSync(folder, { recursive: true, force: true });
+  fs.mkdirSync(folder);
+  for (const archive of fs.globSync(`*-${arch}-*.zip`, { cwd: release })) {
+    fs.renameSync(path.join(release, archive), path.join(folder, archive));
+  }
+}
