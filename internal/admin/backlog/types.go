@@ -3,6 +3,7 @@ package backlog
 import (
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -33,6 +34,8 @@ type Status struct {
 	End bool
 	// TopicPaused is true if the topic is paused. Claims then return nothing, even if the subscription is not paused.
 	TopicPaused bool
+	// JobCounts is nil until ReadJobCounts has read them.
+	JobCounts *record.JobCounts
 }
 
 // SegmentStatus is a subscription's state in one segment.

@@ -37,13 +37,9 @@ func (s *Service) totals(ctx context.Context, m *catalog.Map, sub *record.Subscr
 	if err != nil {
 		return record.Totals{}, err
 	}
-	counters, err := record.FetchJobCounters(ctx, s.Meta, sub.Round.ID)
+	sum, err := st.ReadJobCounts(ctx, s.Meta, sub)
 	if err != nil {
 		return record.Totals{}, err
-	}
-	var sum record.JobCounts
-	for _, c := range counters {
-		sum = sum.Plus(c.JobCounts)
 	}
 	accounted := sub.Round.Before + st.Ready + st.InFlight - st.Stopping + st.Delayed + sum.Succeeded + sum.DeadLettered + sum.Cancelled + sum.Foreign
 	failed := sum.DeadLettered - min(sum.DeadLettered, sum.Retried)

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"context"
 	"math"
 	"slices"
 	"time"
@@ -34,7 +35,7 @@ type paceHistory struct {
 	Checkpoints []checkpoint `json:"checkpoints"`
 }
 
-// checkpoint is how many offsets the subscription had finished at a time.
+// checkpoint is the result of Facts.worked at a time.
 type checkpoint struct {
 	At       queue.Millis `json:"t"`
 	Finished uint64       `json:"n,omitempty"`
@@ -47,7 +48,7 @@ func (f *Facts) Pace() wire.Pace {
 		return wire.Pace{}
 	}
 	since := f.checkpoints[len(f.checkpoints)-1]
-	finished, elapsed := excess(f.finishedEver, since.Finished), f.Now.Sub(since.At)
+	finished, elapsed := excess(f.worked(), since.Finished), f.Now.Sub(since.At)
 	if finished < min(max(2*f.InFlight, minPaceJobs), paceJobs) || elapsed < time.Second {
 		return wire.Pace{}
 	}
@@ -62,6 +63,27 @@ func (f *Facts) Pace() wire.Pace {
 	}
 	rate := done / elapsed.Seconds()
 	return wire.Pace{FinishRate: rate, TimeLeft: math.Ceil((float64(left+f.NotSent()) - float64(f.InFlight)/2) / rate)}
+}
+
+// worked counts the messages that have taken the consumers' time. In a job queue the offsets would also count cancelled jobs, which
+// take none.
+func (f *Facts) worked() uint64 {
+	if counts := f.JobCounts; counts != nil && f.Subscription.JobQueue {
+		return counts.Succeeded + counts.DeadLettered
+	}
+	return f.finishedEver
+}
+
+// readCheckpoints sets what Pace needs. It makes one store call for a job queue whose pace is measured, which its totals then save.
+func (s *Service) readCheckpoints(ctx context.Context, e *backlog.Examination, f *Facts, h paceHistory) error {
+	d := diagnosis{Facts: f}
+	if f.Subscription.JobQueue && d.isWorkingOnJobs() && (f.Ready > 0 || len(h.Checkpoints) > 0) {
+		if _, err := f.ReadJobCounts(ctx, s.Meta, f.Subscription); err != nil {
+			return err
+		}
+	}
+	f.checkpoints = d.usableCheckpoints(e, h)
+	return nil
 }
 
 // isWorkingOnJobs reports whether consumers are working towards an end.
@@ -97,7 +119,7 @@ func (d diagnosis) paceChangedAt(c, earlier checkpoint) bool {
 	scale := after.Seconds() / before.Seconds()
 	expected := float64(excess(c.Finished, earlier.Finished)) * scale
 	tolerance := float64(d.InFlight)*max(1, scale) + 2*math.Sqrt(expected) + expected/10
-	return math.Abs(float64(excess(d.finishedEver, c.Finished))-expected) > tolerance
+	return math.Abs(float64(excess(d.worked(), c.Finished))-expected) > tolerance
 }
 
 // nextPace returns the history to store, and whether it is worth a write of its own.
@@ -109,10 +131,11 @@ func (d diagnosis) nextPace(stored paceHistory, current backlog.Sample) (_ paceH
 	switch {
 	case age < paceChangeAfter:
 		return stored, false
-	case !d.isWorkingOnJobs() || len(d.checkpoints) == 0 && d.Ready == 0: // without a backlog, the time left is that of one job
+	case !d.isWorkingOnJobs(), d.Subscription.JobQueue && d.JobCounts == nil,
+		len(d.checkpoints) == 0 && d.Ready == 0: // without a backlog, the time left is that of one job
 		return paceHistory{}, len(stored.Checkpoints) > 0
 	}
-	checkpoints := d.thin(append([]checkpoint{{d.Now, d.finishedEver}}, d.checkpoints...))
+	checkpoints := d.thin(append([]checkpoint{{d.Now, d.worked()}}, d.checkpoints...))
 	return paceHistory{current.Segments, current.Epoch, checkpoints}, age >= historyInterval || len(d.checkpoints) == 0
 }
 
@@ -122,7 +145,7 @@ func (d diagnosis) thin(checkpoints []checkpoint) []checkpoint {
 		return checkpoints
 	}
 	last := len(checkpoints) - 1
-	if c := checkpoints[last-1]; d.Now.Sub(c.At) >= paceWindow && excess(d.finishedEver, c.Finished) >= max(paceJobs, 4*d.InFlight) {
+	if c := checkpoints[last-1]; d.Now.Sub(c.At) >= paceWindow && excess(d.worked(), c.Finished) >= max(paceJobs, 4*d.InFlight) {
 		return checkpoints[:last]
 	}
 	gap := func(i int) float64 {

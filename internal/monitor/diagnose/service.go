@@ -2,8 +2,8 @@
 //
 // Service gathers Facts, and the pure function Problems applies the rules to them. The rules find symptoms, and
 // harm.go decides how severe a delay is. The diagnosis of a healthy subscription
-// makes no store call beyond those of its status, except for one query of the delayed index if the topic has one, and reads of
-// the dead-letter topic's newest refs and of the topics to which its trigger appends. Keys and the names of consumers are read
+// makes no store call beyond those of its status, except for one query of the delayed index if the topic has one, the counters of a
+// job queue with a backlog, and reads of the dead-letter topic's newest refs and of the topics to which its trigger appends. Keys and the names of consumers are read
 // only once a problem is suspected.
 //
 // No state is kept in memory, so all processes agree. While a subscription has an old backlog, works on jobs or loses messages,
@@ -174,7 +174,9 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 	f.Success = h.Success.assumingNone(earlier)
 	f.Trend, trendStart = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
 	f.finishedEver, f.unfinishedOffsets = excess(current.Appended, current.Unfinished), current.Unfinished
-	f.checkpoints = diagnosis{Facts: &f}.usableCheckpoints(e, h.Pace)
+	if err := s.readCheckpoints(ctx, e, &f, h.Pace); err != nil && !queue.Is(err, queue.KindCorrupt) {
+		return Report{}, err
+	}
 	f.expiredBeforeTrend = h.SkippedExpired[trendStart.At]
 	f.Loss, f.expiryDismissed = h.Loss.advance(&f), h.ExpiryDismissed
 	if f.Trigger != nil {

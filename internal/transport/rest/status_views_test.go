@@ -64,6 +64,26 @@ func TestInterruptedBackfillIsNotHealthy(t *testing.T) {
 	})
 }
 
+func TestCancelledJobsDoNotCountAsWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newSystem(t)
+		a.ok(t, nil, "PUT", videosQueue, `{"subscription":{"fair":false}}`)
+		var sent wire.ProduceAnswer
+		a.ok(t, &sent, "POST", videosTopic+"/messages", `{"messages":[{}`+strings.Repeat(",{}", 39)+`]}`)
+		var status wire.JobQueueStatus
+		for i := range 10 {
+			a.ok(t, nil, "POST", videosTopic+"/jobs/"+sent.Results[2*i].ID+"/cancel", "")
+			running := a.claimVideo(t)
+			status = get[wire.JobQueueStatus](t, a, videosQueue)
+			time.Sleep(20 * time.Second)
+			a.ok(t, nil, "POST", videosTopic+"/subscriptions/workers/ack", running)
+		}
+		if status.Cancelled != 10 || status.TimeLeft < 380 || status.TimeLeft > 440 {
+			t.Errorf("got %+v, want about 420 seconds for 21 jobs", status)
+		}
+	})
+}
+
 func TestRetryTakesOverTheFailuresOfABackfill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, retry := newSystem(t), videosTopic+".retry"
@@ -184,6 +204,28 @@ func TestSubscriptionsThatShareADeadLetterTopicCountOnlyTheirOwn(t *testing.T) {
 		p := problemWith(get[wire.Subscription](t, a, videosTopic+"/subscriptions/sick").Status.Problems, wire.ProblemDeadLetters)
 		wantEqual(t, "problem", fmt.Sprint(p.Messages, " ", p.Detail, ": ", p.Command),
 			"2 invalid: spillway dead-letters failed --source-topic videos --source-subscription sick --by-pattern")
+	})
+}
+
+func TestShareOfAFloodOfDeadLettersIsAnUpperBoundOnlyIfTheirTopicIsShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const flood = 9000
+		a, sick := newSystem(t), videosTopic+"/subscriptions/sick"
+		a.skipSchemas = true
+		a.ok(t, nil, "PUT", "/v1/topics/failed", `{}`)
+		a.ok(t, nil, "PUT", videosTopic, `{}`)
+		a.ok(t, nil, "PUT", sick, `{"dead_letter_topic":"failed","max_deliveries":3}`)
+		for range flood / 1000 {
+			a.ok(t, nil, "POST", videosTopic+"/messages", `{"messages":[{}`+strings.Repeat(",{}", 999)+`]}`)
+			a.ok(t, nil, "POST", sick+"/claims", `{"max_messages":1000}`)
+			a.ok(t, nil, "POST", sick+"/pending", `{"action":"dead_letter","all":true}`)
+		}
+		row := a.overviewRows(t, "")["videos/sick"]
+		wantEqual(t, "alone", fmt.Sprint(*row.DeadLetters, row.DeadLettersIsUpperBound), fmt.Sprint(flood, false))
+		a.ok(t, nil, "PUT", videosTopic+"/subscriptions/healthy", `{"dead_letter_topic":"failed","max_deliveries":3}`)
+		if row := a.overviewRows(t, "")["videos/healthy"]; !row.DeadLettersIsUpperBound || *row.DeadLetters > flood-2000 {
+			t.Errorf("got %d in %+v, want an upper bound without the newest 2,000", *row.DeadLetters, row)
+		}
 	})
 }
 

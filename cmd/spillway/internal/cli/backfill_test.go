@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -19,12 +20,52 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
-func TestBackfillWithoutWaitReportsCancellationWhileSending(t *testing.T) {
-	records := memmeta.New(t)
-	api := rest.New(system.New(system.Deps{
-		Meta: records, Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
+func newBackfillAPI(t *testing.T) http.Handler {
+	return rest.New(system.New(system.Deps{
+		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 		IDs: seed.IDs(t),
 	}), rest.Deps{})
+}
+
+func TestBackfillFailuresAreThoseThatRemainAfterItsRetry(t *testing.T) {
+	server := httptest.NewServer(newBackfillAPI(t))
+	defer server.Close()
+	run := func(args ...string) string {
+		var out bytes.Buffer
+		Main(Program{
+			Args:  append(args, "--endpoint", server.URL),
+			Stdin: strings.NewReader("a\nb\nc\n"), Stdout: &out, Stderr: io.Discard, LookupEnv: func(string) (string, bool) { return "", false },
+		})
+		return out.String()
+	}
+	c, err := client.New(server.URL, client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	// failAllBut acknowledges the job with one body, and dead-letters the others.
+	failAllBut := func(name, body string) {
+		for m, err := range c.PeekAll(t.Context(), name, client.PeekOptions{}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if data, _ := m.Bytes(t.Context()); string(data) != body {
+				run("pending", "dead-letter", name, "workers", m.ID.String())
+			}
+		}
+		run("consume", name, "workers")
+	}
+	run("backfill", "run", "jobs", "-", "--no-wait")
+	failAllBut("jobs", "a")
+	run("backfill", "retry", "jobs", "--no-wait")
+	failAllBut("jobs.retry", "b")
+	if got := run("backfill", "failures", "jobs", "--output", "raw"); got != "c\n" {
+		t.Errorf("got the failures %q, want only the job that has failed again", got)
+	}
+}
+
+func TestBackfillWithoutWaitReportsCancellationWhileSending(t *testing.T) {
+	api := newBackfillAPI(t)
 	direct := httptest.NewServer(api)
 	defer direct.Close()
 	other, err := client.New(direct.URL, client.Options{})
