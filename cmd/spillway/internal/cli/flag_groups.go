@@ -171,7 +171,7 @@ func flagGroups() map[string][]flagGroup {
 				"groups", "workers", "handler-time", "max-in-flight-per-key", "claim", "piggyback-acks",
 				"poll-pause", "poll-pause-after", "replays", "forwards", "envelopes",
 			}},
-			{title: "Job queues", flags: []string{"job-queue", "progress"}},
+			{title: "Job queues", flags: []string{"job-queue", "progress", "result-wait"}},
 			{title: "Asynchronous triggers", flags: []string{"trigger-mode", "running-jobs", "extensions"}},
 			{title: "Settings of the stack", flags: []string{
 				"function-urls", "function-memory", "fan-out-memory", "table-capacity", "recovery-days", "metrics", "alarms", "dashboard", "access-log",
