@@ -48,6 +48,7 @@ const ended = ({ succeeded, dead_lettered, cancelled = 0, removed }: JobQueue) =
 export function JobCounts({ queue }: { queue: JobQueue }) {
   const { name, failures, dead_lettered, finish_rate } = queue;
   const remaining = failures?.jobs ?? dead_lettered;
+  const left = timeLeft(queue.time_left, queue.running);
   const failuresNote = remaining > 0 && <a href={jobQueueHref(name, "dead-letters")}>Show failures</a>;
   const resultsNote = queue.succeeded > 0 && can("peek", queue.result_topic ?? "") && (
     <a href={jobQueueHref(name, "results")}>Show results</a>
@@ -75,7 +76,7 @@ export function JobCounts({ queue }: { queue: JobQueue }) {
           <Count value={queue.cancelled ?? 0} />
         </Stat>
         <Stat label="Time left" note={finish_rate ? `at ${throughput(finish_rate)}` : undefined}>
-          {queue.waiting + queue.running > 0 ? timeLeft(queue.time_left, queue.running) : <None />}
+          {queue.waiting + queue.running === 0 ? <None /> : queue.time_left === undefined ? <small>{left}</small> : left}
         </Stat>
       </dl>
       {queue.state !== "open" && <Course queue={queue} />}
