@@ -210,10 +210,10 @@ func newEmbedded(stack *types.Stack, resources []Resource, n naming) *Deployment
 		Stack: stack, Address: aws.ToString(stack.StackName), Manager: managerOf(stack, CDKLibrary),
 		Outputs: n.libraryOutputs(OutputsOf(stack)), resources: resources, naming: n,
 	}
-	if len(d.Outputs) > 0 {
+	if d.Outputs["ProviderArn"] != "" {
 		return d
 	}
-	d.Manager.Tool = GoConstruct
+	d.Manager.Tool, d.Outputs = GoConstruct, map[string]string{}
 	stackARN, err := arn.Parse(aws.ToString(stack.StackId))
 	if api := d.ID(APIType, "Api"); api != "" && err == nil {
 		d.Outputs["ApiId"] = api

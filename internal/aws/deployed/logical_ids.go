@@ -104,16 +104,9 @@ func namingsIn(all []Resource) (found []naming) {
 // libraryOutputs returns the outputs that the CDK library has made for a deployment, under the names that the template gives them.
 func (n naming) libraryOutputs(outputs map[string]string) map[string]string {
 	own := map[string]string{}
-	// The constructs Spillway and Default both leave the template's IDs as they are.
-	for _, path := range []string{strings.TrimSuffix(n.prefix, standaloneID), n.path()} {
-		found := map[string]string{}
-		for key, value := range outputs {
-			if name, ok := (naming{path + "Outputs", 1}).nameOf(key); ok {
-				found[name] = value
-			}
-		}
-		if found["ProviderArn"] != "" {
-			own = found
+	for key, value := range outputs {
+		if name, ok := (naming{n.path() + "Outputs", 1}).nameOf(key); ok {
+			own[name] = value
 		}
 	}
 	return own

@@ -1,7 +1,6 @@
 package deployed
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -83,16 +82,15 @@ func (m Manager) Redeploy() string {
 	return "make deploy, or spillway deploy with a release"
 }
 
-// Setting names a setting of docs/reference/aws.md as the tool does.
+// Setting names a setting of docs/reference/aws.md as the tool does. It does not know the constructs' names of the KMS keys.
 func (m Manager) Setting(name string) string {
-	property := cmp.Or(map[string]string{KeySetting: "encryptionKey", PreviousKeysSetting: "previousEncryptionKeys"}[name], name)
 	switch m.Tool {
 	case Template, NestedTemplate:
 		return "the template's parameter " + name
 	case CDKLibrary:
-		return "the construct's property " + property
+		return "the construct's property " + name
 	case GoConstruct:
-		return "Props." + strings.ToUpper(property[:1]) + strings.Replace(property[1:], "Url", "URL", 1)
+		return "Props." + strings.ToUpper(name[:1]) + strings.Replace(name[1:], "Url", "URL", 1)
 	}
 	return "the setting " + name
 }
@@ -131,10 +129,7 @@ func (m Manager) SwitchStore(bucket, table, old string) string {
 
 // KeepData says how to stop the stack from deleting the table and the bucket that it no longer has, in a command or a phrase.
 func (m Manager) KeepData() string {
-	switch m.Tool {
-	case CDKLibrary:
-		return m.Change("removalPolicy", "RETAIN")
-	case GoConstruct:
+	if m.IsApp() {
 		return m.Change("destroyData", "false")
 	}
 	return m.Change("data", "keep")
