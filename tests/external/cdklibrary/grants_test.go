@@ -121,7 +121,6 @@ func TestGrantsMatchTheGoConstruct(t *testing.T) {
 
 func synthesizeInGo(t *testing.T, cases []grantCase) []outcome {
 	t.Helper()
-	t.Cleanup(jsii.Close)
 	dir, outcomes := t.TempDir(), make([]outcome, len(cases))
 	app := awscdk.NewApp(&awscdk.AppProps{Outdir: &dir, BuiltinCloudFormationValidation: new(false)})
 	for i, c := range cases {

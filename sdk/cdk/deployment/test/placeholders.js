@@ -6,6 +6,13 @@ const path = require('node:path');
 const root = path.join(__dirname, '..', '..', '..', '..');
 const release = path.join(__dirname, '..', 'release');
 
+// The template takes half a minute, so it is kept until this script or the program that writes it changes.
+const stampFile = path.join(release, 'stamp');
+const stamp = execFileSync('go', ['list', '-export', '-f', '{{.BuildID}}', './infra'], { cwd: root }) + fs.readFileSync(__filename);
+if (fs.existsSync(stampFile) && fs.readFileSync(stampFile, 'utf8') === stamp) {
+  process.exit();
+}
+
 fs.rmSync(release, { recursive: true, force: true });
 fs.mkdirSync(release);
 for (const name of ['produce', 'consume', 'leader', 'compactor', 'sqs', 'provider']) {
@@ -22,3 +29,4 @@ for (const arch of ['arm64', 'amd64']) {
     fs.renameSync(path.join(release, archive), path.join(folder, archive));
   }
 }
+fs.writeFileSync(stampFile, stamp);
