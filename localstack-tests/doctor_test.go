@@ -55,10 +55,15 @@ func done[T any](t *testing.T) func(T, error) {
 	}
 }
 
-func (s *resourceEditor) ttl(t *testing.T, on bool) {
-	done[*dynamodb.UpdateTimeToLiveOutput](t)(s.dynamodb.UpdateTimeToLive(t.Context(), &dynamodb.UpdateTimeToLiveInput{
-		TableName: &s.TableName, TimeToLiveSpecification: &dynamotypes.TimeToLiveSpecification{AttributeName: aws.String("ttl"), Enabled: &on},
+// tableWithoutTTL creates a table. The stack's own cannot show this defect, because a time to live can change only once an hour.
+func (s *resourceEditor) tableWithoutTTL(t *testing.T) string {
+	name := s.stack + "-without-ttl"
+	own, err := s.dynamodb.DescribeTable(t.Context(), &dynamodb.DescribeTableInput{TableName: &s.TableName})
+	done[any](t)(nil, err)
+	done[*dynamodb.CreateTableOutput](t)(s.dynamodb.CreateTable(t.Context(), &dynamodb.CreateTableInput{
+		TableName: &name, KeySchema: own.Table.KeySchema, AttributeDefinitions: own.Table.AttributeDefinitions, BillingMode: dynamotypes.BillingModePayPerRequest,
 	}))
+	return name
 }
 
 func (s *resourceEditor) recovery(t *testing.T, on bool) {
@@ -219,7 +224,6 @@ func doctor(t *testing.T, p *program, d *deployment) {
 		check, status string
 		broken, mend  func()
 	}{
-		{"table.ttl", "fail", func() { s.ttl(t, false) }, func() { s.ttl(t, true) }},
 		{"table.recovery", "warn", func() { s.recovery(t, false) }, func() { s.recovery(t, true) }},
 		{"table.protection", "warn", func() { s.protection(t, false) }, func() { s.protection(t, true) }},
 		{"bucket.public", "fail", func() { s.blocked(t, false) }, func() { s.blocked(t, true) }},
@@ -257,6 +261,9 @@ func doctor(t *testing.T, p *program, d *deployment) {
 	}
 	if found := p.diagnose(t, 0, "--stack", d.stack); len(found) != 0 {
 		t.Errorf("mended: %v", found)
+	}
+	if found := p.diagnose(t, 1, "--table", s.tableWithoutTTL(t)); !strings.HasPrefix(found["table.ttl"], "fail: ") {
+		t.Errorf("without a time to live: %v", found)
 	}
 	if found := p.diagnose(t, 1, "--stack", "NoSuchStack"); !strings.HasPrefix(found["stack"], "fail: ") {
 		t.Errorf("with a missing stack: %v", found)
