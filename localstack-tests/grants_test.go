@@ -159,13 +159,7 @@ func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 
 // checkRole calls every route as a role, for the granted name, a name that extends it, and an unrelated name.
 func (f *grantFixture) checkRole(t *testing.T, role string, allowed []string) {
-	client := sts.New(sts.Options{
-		Region: region, BaseEndpoint: &f.url, HTTPClient: f.client, Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
-	})
-	session, err := stscreds.NewAssumeRoleProvider(client, "arn:aws:iam::"+account+":role/grants-"+role).Retrieve(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	session := f.assumeRole(t, "arn:aws:iam::"+account+":role/grants-"+role)
 	var succeeded []string
 	for _, r := range httpapi.Routes() {
 		if r.Function == "" { // only servers have this route
@@ -194,8 +188,20 @@ func (f *grantFixture) checkRole(t *testing.T, role string, allowed []string) {
 	}
 }
 
+func (e *endpoint) assumeRole(t *testing.T, arn string) aws.Credentials {
+	t.Helper()
+	client := sts.New(sts.Options{
+		Region: region, BaseEndpoint: &e.url, HTTPClient: e.client, Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+	})
+	session, err := stscreds.NewAssumeRoleProvider(client, arn).Retrieve(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return session
+}
+
 // callAs sends an API request that is signed with the given credentials.
-func (f *grantFixture) callAs(t *testing.T, caller aws.Credentials, method, path string, in object) response {
+func (d *deployment) callAs(t *testing.T, caller aws.Credentials, method, path string, in object) response {
 	t.Helper()
 	var body []byte
 	if in != nil {
@@ -204,11 +210,11 @@ func (f *grantFixture) callAs(t *testing.T, caller aws.Credentials, method, path
 			t.Fatal(err)
 		}
 	}
-	req, sum := f.request(t, method, path, body), sha256.Sum256(body)
-	if err := v4.NewSigner().SignHTTP(t.Context(), caller, req, hex.EncodeToString(sum[:]), f.signingName, region, time.Now()); err != nil {
+	req, sum := d.request(t, method, path, body), sha256.Sum256(body)
+	if err := v4.NewSigner().SignHTTP(t.Context(), caller, req, hex.EncodeToString(sum[:]), d.signingName, region, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	a, err := f.send(t.Context(), "", req, body)
+	a, err := d.send(t.Context(), "", req, body)
 	if err != nil {
 		t.Fatalf("%s %s: %v", method, path, err)
 	}
