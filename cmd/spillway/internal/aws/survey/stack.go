@@ -152,7 +152,8 @@ func (s *surveyor) resource(kind, name string) (physical string, t *doctor.Looku
 		}
 		return "", notLookedUp("see stack")
 	}
-	if physical = s.deployment.ID(kind, name); physical == "" {
+	physical = s.deployment.ID(kind, name)
+	if physical == "" {
 		return "", &doctor.LookupError{Kind: doctor.Absent, Text: "the stack has none"}
 	}
 	return physical, nil
