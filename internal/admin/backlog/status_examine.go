@@ -73,6 +73,8 @@ type Progress struct {
 	// LongestInFlight is the largest PendingMessage.InFlightFor. It continues when a claim is extended, or released uncounted
 	// and claimed again. It restarts after a failed delivery.
 	LongestInFlight time.Duration
+	// SecondsInFlight is the sum of that time over all messages in flight.
+	SecondsInFlight float64
 
 	// HeldByLimit counts the ready messages of the segments that have reached MaxInFlight. FirstClaimEnd and LastClaimEnd are
 	// when the claims in those segments expire.

@@ -16,9 +16,13 @@ type HeldMessage struct {
 	ClaimedSuccessors uint64
 }
 
-// examineInFlight notes a range if it has been in flight longer than all earlier ones.
+// examineInFlight adds up the time in flight, and notes a range if it has been in flight longer than all earlier ones.
 func (e *Examination) examineInFlight(c *segmentCount, r *unfinishedRange) {
-	if r.state == stateInFlight && (e.longest == nil || r.entry.inFlightFor > e.Progress.LongestInFlight) {
+	if r.state != stateInFlight {
+		return
+	}
+	e.Progress.SecondsInFlight += r.entry.inFlightFor.Seconds() * float64(r.Len())
+	if e.longest == nil || r.entry.inFlightFor > e.Progress.LongestInFlight {
 		e.longest = &position{c, r, r.firstOffset}
 		e.Progress.LongestInFlight = r.entry.inFlightFor
 	}

@@ -35,10 +35,11 @@ type paceHistory struct {
 	Checkpoints []checkpoint `json:"checkpoints"`
 }
 
-// checkpoint is the result of Facts.worked at a time.
+// checkpoint has the results of Facts.worked and Facts.meanAge at a time.
 type checkpoint struct {
 	At       queue.Millis `json:"t"`
 	Finished uint64       `json:"n,omitempty"`
+	Age      float64      `json:"a,omitempty"`
 }
 
 // Pace returns the rate and the time left as responses have them.
@@ -52,18 +53,20 @@ func (f *Facts) Pace() wire.Pace {
 	if finished < min(max(2*f.InFlight, minPaceJobs), paceJobs) || elapsed < time.Second {
 		return wire.Pace{}
 	}
-	// On average, a running job is half done. That cancels out between two times, unless the first jobs had just started.
-	done := float64(finished)
-	if since.Finished == 0 {
-		done += float64(min(f.InFlight, finished)) / 2
-	}
+	// The jobs that have finished took from the start of those that were running then to the start of those that are running now.
+	// Without that correction, jobs that end together would make the rate jump. A stuck job counts only as much as a usual one.
+	usualJob := elapsed.Seconds() * float64(f.InFlight) / float64(finished)
+	age := min(f.meanAge(), usualJob, elapsed.Seconds()/2)
+	rate := float64(finished) / (elapsed.Seconds() - age + min(since.Age, 2*usualJob))
 	left := d.unfinished()
 	if !f.Subscription.Filter.IsZero() { // the rate includes the messages that the filter skips
 		left = max(left, f.unfinishedOffsets)
 	}
-	rate := done / elapsed.Seconds()
-	return wire.Pace{FinishRate: rate, TimeLeft: math.Ceil((float64(left+f.NotSent()) - float64(f.InFlight)/2) / rate)}
+	return wire.Pace{FinishRate: rate, TimeLeft: math.Ceil(max(1, float64(left+f.NotSent())/rate-age))}
 }
+
+// meanAge returns for how many seconds the running jobs have run, on average.
+func (f *Facts) meanAge() float64 { return math.Round(f.SecondsInFlight / float64(max(1, f.InFlight))) }
 
 // worked counts the messages that have taken the consumers' time. In a job queue the offsets would also count cancelled jobs, which
 // take none.
@@ -135,7 +138,7 @@ func (d diagnosis) nextPace(stored paceHistory, current backlog.Sample) (_ paceH
 		len(d.checkpoints) == 0 && d.Ready == 0: // without a backlog, the time left is that of one job
 		return paceHistory{}, len(stored.Checkpoints) > 0
 	}
-	checkpoints := d.thin(append([]checkpoint{{d.Now, d.worked()}}, d.checkpoints...))
+	checkpoints := d.thin(append([]checkpoint{{d.Now, d.worked(), d.meanAge()}}, d.checkpoints...))
 	return paceHistory{current.Segments, current.Epoch, checkpoints}, age >= historyInterval || len(d.checkpoints) == 0
 }
 

@@ -1,6 +1,7 @@
 package diagnose_test
 
 import (
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -103,6 +104,23 @@ func TestTimeLeftOfJobsThatEndInWaves(t *testing.T) {
 	withJobs(t, 400, func(w *workers) {
 		w.count, w.duration = 30, func() time.Duration { return 3 * time.Minute }
 		w.wantRate(w.run(20*time.Minute), 6*time.Minute, 20*time.Minute, 1.0/6, 0.26)
+	})
+}
+
+func TestTimeLeftOfEqualJobsFallsSteadily(t *testing.T) {
+	withJobs(t, 120, func(w *workers) {
+		w.duration = func() time.Duration { return 20 * time.Second }
+		for range w.count { // nobody looks until the first jobs are nearly done
+			w.running = append(w.running, timedJob{w.claim(1), w.Millis().Add(w.duration())})
+		}
+		w.Advance(17 * time.Second)
+		paces := w.run(5 * time.Minute)
+		w.wantRate(paces, 45*time.Second, 5*time.Minute, 0.2, 0.05)
+		for at, pace := range paces {
+			if want := (10*time.Minute - 17*time.Second - at).Seconds(); math.Abs(pace.TimeLeft-want) > want/20 {
+				t.Errorf("after %s: got %.0f seconds left, want %.0f", at, pace.TimeLeft, want)
+			}
+		}
 	})
 }
 
