@@ -236,7 +236,7 @@ func TestRejectsWithoutForwarding(t *testing.T) {
 		{"POST /backup", nil, 404},
 		{"GET /metrics", nil, 404},
 		{"GET /?Action=ListQueues", nil, 404},
-		{"GET /v1/objects/x", nil, 404},
+		{"PUT /v1/objects/x", nil, 404},
 		{"POST /v1/topics", nil, 404},
 		{"POST /v1/topics/t%2Fpurge%3F/follow", nil, 400},
 		{"GET /v1/topics/%2E%2E/messages", nil, 400},

@@ -74,7 +74,7 @@ func columnNamed(name string) (_ column, known bool) {
 		"size": columnSize, "offset": columnOffset, "segment": columnSegment, "error": columnError,
 		"delayedid": columnDelayedID, "attempt": columnIgnored, "receipt": columnIgnored, "claimexpiresat": columnIgnored,
 		"reference": columnReference, "truncated": columnTruncated, "named": columnIsNamed,
-		"lastattempt": columnIgnored, "runalone": columnIgnored,
+		"lastattempt": columnIgnored, "runalone": columnIgnored, "sqsmessageid": columnIgnored,
 	}[name]
 	return c, known
 }
