@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -22,17 +23,18 @@ const maxAttempts = 32
 
 // The details of finished jobs.
 const (
-	detailNoResult      = "the job was acknowledged without a result or was skipped, or its result_lookup time has passed"
-	detailNoRecord      = "the job was purged or skipped by a seek, or its result_lookup time has passed"
-	detailNotStored     = "the job has expired or was removed from its topic, and has no result within the result_lookup time"
-	detailFiltered      = "the job is not for this subscription, because of its filter or a redrive"
-	detailLookupEnded   = "the job's result_lookup time has passed"
-	detailResultGone    = "the job had a result, which has expired or was removed from the result topic"
-	detailOtherTopic    = "the job's result went to an earlier result topic"
-	detailExpired       = "the job expired while it was delayed"
-	detailDropped       = "the job has expired or was purged while it was delayed"
-	detailDelayedCancel = "the job was cancelled or replaced while it was delayed"
-	detailJobGone       = "the job was removed from its topic"
+	detailNoResult       = "the job was acknowledged without a result or was skipped, or its result_lookup time has passed"
+	detailNoRecord       = "the job was purged or skipped by a seek, or its result_lookup time has passed"
+	detailBackfillCancel = "the job was removed when its backfill was cancelled, or its result_lookup time has passed"
+	detailNotStored      = "the job has expired or was removed from its topic, and has no result within the result_lookup time"
+	detailFiltered       = "the job is not for this subscription, because of its filter or a redrive"
+	detailLookupEnded    = "the job's result_lookup time has passed"
+	detailResultGone     = "the job had a result, which has expired or was removed from the result topic"
+	detailOtherTopic     = "the job's result went to an earlier result topic"
+	detailExpired        = "the job expired while it was delayed"
+	detailDropped        = "the job has expired or was purged while it was delayed"
+	detailDelayedCancel  = "the job was cancelled or replaced while it was delayed"
+	detailJobGone        = "the job was removed from its topic"
 )
 
 // query is the lookup of one job.
@@ -247,7 +249,10 @@ func (q *query) describe(msg backlog.PendingMessage) Outcome {
 		}
 	case backlog.MessageFinished:
 		out.State, out.Detail = wire.JobFinished, detailNoResult
-		if q.sub.JobQueue {
+		switch {
+		case q.topic.Topic.Config.Attributes[catalog.BackfillCanceled] != "":
+			out.Detail = detailBackfillCancel
+		case q.sub.JobQueue:
 			out.Detail = detailNoRecord
 		}
 	case backlog.MessageNotStored:

@@ -184,7 +184,7 @@ func (d diagnosis) deadLetterCommand(name string, flags ...string) string {
 func (d diagnosis) retryAdvice() string {
 	switch {
 	case d.jobQueue != nil && d.jobQueue.Backfill:
-		when, flags := "Then", []string{"--exec", "COMMAND"}
+		when, flags := "Then", []string{"--exec", "COMMAND", "--result"}
 		if d.Subscription.AwaitsAnnouncement() {
 			when = "When the backfill has ended,"
 		}

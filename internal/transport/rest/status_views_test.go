@@ -91,7 +91,7 @@ func TestRetryTakesOverTheFailuresOfABackfill(t *testing.T) {
 		a.ok(t, nil, "POST", videosTopic+"/messages", `{"messages":[{},{}]}`)
 		a.failNext(t, videosTopic+"/subscriptions/workers", "first")
 		advice := problemWith(get[wire.JobQueueStatus](t, a, videosQueue).Problems, wire.ProblemDeadLetters).Action
-		if !strings.Contains(advice, `When the backfill has ended, run them as a new backfill with "spillway backfill retry videos --exec COMMAND"`) {
+		if !strings.Contains(advice, `When the backfill has ended, run them as a new backfill with "spillway backfill retry videos --exec COMMAND --result"`) {
 			t.Errorf("got the advice %q", advice)
 		}
 		a.ok(t, nil, "POST", videosTopic+"/seal", `{}`)

@@ -46,7 +46,7 @@ func billText(b *cost.Bill) string {
 	}
 	return fmt.Sprintf("%s\n%s\n%s\n%s\n"+
 		"The prices of Spillway and of the other services include their fixed costs.\n"+
-		"At this rate, waiting costs %.2f per month with --workers %d. An idle worker costs %.2f per month, on SQS %.2f.\n"+
+		"At this rate, the workers' waiting costs %.2f per month with --workers %d. An idle worker costs %.2f per month, on SQS %.2f.\n"+
 		"Background work for this load costs %.2f per month in the compactor, and %.2f in the leader.\n"+
 		"A trigger waits for free; its rows are for one subscription and one segment, without delays or a limit per key.\n%s",
 		out, triggered, rivals, billConditions(b.Workload, b.CallMessages),

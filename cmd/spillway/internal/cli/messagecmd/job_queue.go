@@ -77,12 +77,16 @@ func jobQueueShow(env *app.Env) *cobra.Command {
 		if err != nil {
 			return explainMissingQueue(err, args[0])
 		}
+		unfinished := fmt.Sprintf("%s waiting, %s running", units.Group(q.Waiting), units.Group(q.Running))
+		if q.NotSent > 0 {
+			unfinished += ", " + units.Group(q.NotSent) + " not sent"
+		}
 		rows := [][2]any{
 			{"job queue", q.Name},
 			{"state", q.State},
 			{"created", render.TimeAndAge(q.CreatedAt)},
 			{"jobs", units.Group(q.Jobs)},
-			{"unfinished", fmt.Sprintf("%s waiting, %s running", units.Group(q.Waiting+q.NotSent), units.Group(q.Running))},
+			{"unfinished", unfinished},
 			{"totals", render.Totals(q.Totals)},
 			{"results", q.ResultTopic},
 			{"dead letters", q.DeadLetterTopic},
@@ -114,7 +118,7 @@ func jobQueueList(env *app.Env) *cobra.Command {
 		}
 		columns := []string{"QUEUE", "STATE", "WAITING", "RUNNING", "SUCCEEDED", "DEAD LETTERED", "CANCELLED"}
 		return app.PrintList(s, queues, columns, func(q *wire.JobQueueStatus) []any {
-			return []any{q.Name, q.State, q.Waiting + q.NotSent, q.Running, q.Succeeded, q.DeadLettered, q.Cancelled}
+			return []any{q.Name, q.State, q.Waiting, q.Running, q.Succeeded, q.DeadLettered, q.Cancelled}
 		})
 	})
 }
