@@ -52,7 +52,7 @@ type query struct {
 	// edited is the delayed job's place in the delayed index, once that has been read. It differs from delayed after an edit.
 	edited queue.DelayedID
 	// prefetched, unless nil, has the records for the next read of the index.
-	prefetched map[meta.Key]meta.Item
+	prefetched *indexRead
 
 	// falseAlarms counts the scans that have reported the job although it was pending. Scans leave it out until quietUntil.
 	falseAlarms int

@@ -2,7 +2,6 @@ package lookup
 
 import (
 	"context"
-	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -24,77 +23,81 @@ type snapshot struct {
 	redrive  entry
 	marks    *record.CancelMarks
 	progress *record.JobProgress
-	// unchanged holds as long as the job has not ended or left the delayed index.
-	unchanged []meta.Op
+	read     *indexRead
 }
 
-// indexKeys returns the job's result index, or its promotion index while it has no message ID. keys are those of the records that
-// can show its end, and more those of its other records.
-func (q *query) indexKeys() (id record.JobIndexID, position uint64, keys, more []meta.Key) {
+// indexRead names the records of a job: those of its result index, or of its promotion index while it has no message ID, and some more.
+type indexRead struct {
+	id       record.JobIndexID
+	position uint64
+	// The first ends of keys are those of the records that can show the job's end.
+	keys []meta.Key
+	ends int
+	// items has the records in the order of keys, once they have been read.
+	items []meta.Item
+}
+
+func (q *query) newIndexRead() *indexRead {
 	if !q.hasJobID() {
-		id, position = record.PromotionIndexID(q.topic.ID(), q.delayed), uint64(q.delayed.Index)
+		id, position := record.PromotionIndexID(q.topic.ID(), q.delayed), uint64(q.delayed.Index)
 		// The redirect is part of the snapshot, because a partly visible edit makes the job appear to be gone.
-		return id, position, append(id.Keys(position), record.RedirectKey(q.topic.ID(), q.delayed)), nil
+		keys := append(id.Keys(position), record.RedirectKey(q.topic.ID(), q.delayed))
+		return &indexRead{id: id, position: position, keys: keys, ends: len(keys)}
 	}
-	id, position = record.ResultIndexID(q.sub, q.job.Segment), uint64(q.job.Offset)
-	more = []meta.Key{record.RedriveIndexKey(q.sub, q.job)}
+	read := &indexRead{id: record.ResultIndexID(q.sub, q.job.Segment), position: uint64(q.job.Offset)}
+	read.keys = read.id.Keys(read.position)
+	read.ends = len(read.keys)
+	read.keys = append(read.keys, record.RedriveIndexKey(q.sub, q.job))
 	if q.sub.JobQueue {
-		more = append(more, record.CancelMarksKey(q.sub, q.job), record.JobProgressKey(q.sub, q.job))
+		read.keys = append(read.keys, record.CancelMarksKey(q.sub, q.job), record.JobProgressKey(q.sub, q.job))
 	}
-	return id, position, id.Keys(position), more
+	return read
 }
 
 // prefetch reads the records of several jobs together. Neighbours have most of their keys in common.
 func (r *request) prefetch(ctx context.Context, jobs []*query) error {
-	var all []meta.Key
+	var keys []meta.Key
 	for _, q := range jobs {
-		_, _, keys, more := q.indexKeys()
-		all = append(append(all, keys...), more...)
+		q.prefetched = q.newIndexRead()
+		keys = append(keys, q.prefetched.keys...)
 	}
-	items, err := meta.GetDistinct(ctx, r.Meta, all)
+	items, err := meta.GetDistinct(ctx, r.Meta, keys)
 	if queue.Is(err, queue.KindCorrupt) { // each job then reads its own records, so that the damage fails only those that need them
-		items, err = nil, nil
+		return nil
+	}
+	if err != nil {
+		return err
 	}
 	for _, q := range jobs {
-		q.prefetched = items
+		q.prefetched.items = make([]meta.Item, len(q.prefetched.keys))
+		for i, key := range q.prefetched.keys {
+			q.prefetched.items[i] = items[key]
+		}
 	}
-	return err
+	return nil
 }
 
-// getAll uses the prefetched records only once, because a lookup that starts over needs newer ones.
-func (q *query) getAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if q.prefetched == nil {
-		return q.Meta.GetAll(ctx, keys)
-	}
-	items := make([]meta.Item, len(keys))
-	for i, key := range keys {
-		items[i] = q.prefetched[key]
-	}
+// readIndex reads the job's records. It uses prefetched ones only once, because a lookup that starts over needs newer ones.
+func (q *query) readIndex(ctx context.Context) (_ *snapshot, err error) {
+	read := q.prefetched
 	q.prefetched = nil
-	return items, nil
-}
-
-// readIndex reads the records of indexKeys.
-func (q *query) readIndex(ctx context.Context) (*snapshot, error) {
-	id, position, keys, more := q.indexKeys()
-	items, err := q.getAll(ctx, slices.Concat(keys, more))
-	if err != nil {
-		return nil, err
+	if read == nil || read.items == nil {
+		read = q.newIndexRead()
+		if read.items, err = q.Meta.GetAll(ctx, read.keys); err != nil {
+			return nil, err
+		}
 	}
-	s := &snapshot{}
-	for i, key := range keys {
-		s.unchanged = append(s.unchanged, meta.Check{Key: key, If: meta.AtOrAbsent(items[i].Version), Kind: record.KindAt(key)})
-	}
-	for _, item := range items {
+	s := &snapshot{read: read}
+	for _, item := range read.items {
 		switch rec := item.Record.(type) {
 		case *record.CancelMarks:
 			s.marks = rec
 		case *record.JobProgress:
 			s.progress = rec
 		case *record.JobIndex:
-			switch job, has := rec.Find(position); {
+			switch job, has := rec.Find(read.position); {
 			case !has:
-			case rec.JobIndexID != id:
+			case rec.JobIndexID != read.id:
 				s.redrive = entry{rec, job}
 			case s.rec == nil || q.isNewer(rec, s.rec):
 				s.entry = entry{rec, job}
@@ -121,7 +124,11 @@ func (s *snapshot) wasRedriven() bool {
 // confirm fails with an error that meta.Retry retries, unless the snapshot is still current. It is a transaction, so unlike a read
 // it cannot miss a record of another transaction that has already shown the job as finished.
 func (q *query) confirm(ctx context.Context, s *snapshot) error {
-	_, err := q.Meta.Transact(ctx, s.unchanged)
+	unchanged := make([]meta.Op, s.read.ends)
+	for i, key := range s.read.keys[:s.read.ends] {
+		unchanged[i] = meta.Check{Key: key, If: meta.AtOrAbsent(s.read.items[i].Version), Kind: record.KindAt(key)}
+	}
+	_, err := q.Meta.Transact(ctx, unchanged)
 	if queue.Is(err, queue.KindOutcomeUnknown) {
 		return meta.ErrStale
 	}

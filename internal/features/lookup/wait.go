@@ -14,8 +14,8 @@ import (
 // This file has the request's side of a wait. It looks up only the jobs that its subscription's watcher reports.
 
 const (
-	// lookupsPerRead is the number of jobs whose records are prefetched together. Neighbours need about three keys each.
-	lookupsPerRead = 28
+	// lookupsPerRead is the number of jobs whose records are prefetched together. Neighbours need about three keys each, so that takes two calls.
+	lookupsPerRead = 60
 	// firstQuietTime is how long scans leave a job out after its first false alarm. It doubles up to maxScanInterval.
 	firstQuietTime = 10 * time.Millisecond
 )
