@@ -39,6 +39,10 @@ func (g *Getter) Get(ctx context.Context, id queue.MessageID) (logview.Delivery,
 	if v == nil || id.Offset < v.Start || id.Offset >= v.Head.Next {
 		return logview.Delivery{}, notFound
 	}
+	// A read reserves its whole batch. If that is in memory anyway, a thousand reads of its messages would exhaust the budget for nothing.
+	if loc, ok, _, _ := v.Locate(ctx, id.Offset); ok && g.s.Views.Log.IsCached(loc.Ref) {
+		ctx = logview.WithReserve(ctx, nil)
+	}
 	res, err := g.s.readFrom(ctx, g.s.newReadScanner(v, 1, g.form.prefix), id.Offset, g.form)
 	switch {
 	case err != nil:

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/lookup"
 	"github.com/spillway-mq/spillway/internal/features/result"
@@ -102,6 +103,27 @@ func TestStoreCallsOfAWaitForManyJobs(t *testing.T) {
 		}
 		const calls = "get all delayed 1, get all head 1, get all job index 1, get head 2, get name 3, get payload 1, query topic 3"
 		f.WantOps("28 results among them", calls, func() { f.wantEnded(ids, want) })
+	})
+}
+
+func TestResultsOfOneBatchReserveItsMemoryOnce(t *testing.T) {
+	run(t, func(f *fixture) {
+		const size = 1000
+		ids := f.send(numbered(queue.MaxWaitIDs, func(m *produce.Message) { m.Body = make([]byte, size) })...)
+		f.work(len(ids))
+		f.Restart()
+		var reserved, ended int64
+		ctx := logview.WithReserve(f.t.Context(), func(_ context.Context, n int64) error {
+			reserved += n
+			return nil
+		})
+		f.Must(f.Lookup.Wait(ctx, f.waitRequest(0, ids...), func(lookup.Ended) bool {
+			ended++
+			return true
+		}))
+		if ended != queue.MaxWaitIDs || reserved != ended*size {
+			f.t.Errorf("%d results of %d bytes reserved %d bytes", ended, size, reserved)
+		}
 	})
 }
 
