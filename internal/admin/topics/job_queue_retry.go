@@ -12,7 +12,8 @@ import (
 // no store call unless a retry was begun.
 func (s *Service) RetryOf(ctx context.Context, q JobQueue) (*JobQueue, error) {
 	name := q.Topic.Config.Attributes[catalog.BackfillRetriedAs]
-	if !q.Mark.Backfill || q.Workers == nil || q.Workers.Round.Announced == 0 || queue.ValidateTopicName("retry", name) != nil || !catalog.ScopeOf(ctx).Covers(name) {
+	isName := queue.ValidateTopicName("retry", name) == nil
+	if !q.Mark.Backfill || q.Workers == nil || q.Workers.Round.Announced == 0 || !isName || !catalog.ScopeOf(ctx).Covers(name) {
 		return nil, nil
 	}
 	retry, err := s.ReadJobQueue(ctx, name)

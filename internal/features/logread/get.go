@@ -66,5 +66,6 @@ func (g *Getter) viewOf(ctx context.Context, id queue.MessageID) (*logview.View,
 	}
 	v := g.s.Views.NewView(g.m, seg, g.s.Clock.Millis())
 	g.views[id.Segment] = v
-	return v, v.LoadHead(ctx)
+	err = v.LoadHead(ctx)
+	return v, err
 }

@@ -30,7 +30,7 @@ func withJobs(t *testing.T, jobs int, test func(w *workers)) {
 	t.Helper()
 	setup{sub: topics.SubscriptionConfig{VisibilityTimeout: time.Hour, CompletionTopic: "dead"}}.run(t, func(f *fixture) {
 		f.Send("orders", make([]produce.Message, jobs)...)
-		random := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // a repeatable test
+		random := rand.New(rand.NewPCG(1, 2))
 		test(&workers{fixture: f, count: 4, duration: func() time.Duration { return time.Duration(10+random.IntN(21)) * time.Second }})
 	})
 }

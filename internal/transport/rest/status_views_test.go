@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // failNext dead-letters the next message of a subscription.
@@ -43,7 +43,7 @@ func problemWith(problems []wire.Problem, code string) (p wire.Problem) {
 }
 
 func TestInterruptedBackfillIsNotHealthy(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", videosQueue, `{"backfill":{"jobs":3,"checksum":"c"}}`)
 		a.ok(t, nil, "POST", videosTopic+"/messages", `{"messages":[{}]}`)
@@ -65,7 +65,7 @@ func TestInterruptedBackfillIsNotHealthy(t *testing.T) {
 }
 
 func TestCancelledJobsDoNotCountAsWork(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", videosQueue, `{"subscription":{"fair":false}}`)
 		var sent wire.ProduceAnswer
@@ -85,7 +85,7 @@ func TestCancelledJobsDoNotCountAsWork(t *testing.T) {
 }
 
 func TestRetryTakesOverTheFailuresOfABackfill(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a, retry := newSystem(t), videosTopic+".retry"
 		a.ok(t, nil, "PUT", videosQueue, `{"backfill":{"jobs":2,"checksum":"c"}}`)
 		a.ok(t, nil, "POST", videosTopic+"/messages", `{"messages":[{},{}]}`)
@@ -149,7 +149,7 @@ func TestJobQueueShowsNoPartOutsideTheTokensNames(t *testing.T) {
 }
 
 func TestRunningJobsHaveTheirAgeAndProgress(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t, func(d *rest.Deps) {
 			d.Tokens = []rest.Token{{Name: "monitor", Secret: "monitor", Rights: []rest.Right{rest.RightMonitor}}}
 		})
@@ -176,7 +176,7 @@ func TestRunningJobsHaveTheirAgeAndProgress(t *testing.T) {
 }
 
 func TestSubscriptionsThatShareADeadLetterTopicCountOnlyTheirOwn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", "/v1/topics/failed", `{}`)
 		a.ok(t, nil, "PUT", videosTopic, `{}`)
@@ -208,7 +208,7 @@ func TestSubscriptionsThatShareADeadLetterTopicCountOnlyTheirOwn(t *testing.T) {
 }
 
 func TestShareOfAFloodOfDeadLettersIsAnUpperBoundOnlyIfTheirTopicIsShared(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const flood = 9000
 		a, sick := newSystem(t), videosTopic+"/subscriptions/sick"
 		a.skipSchemas = true
@@ -230,7 +230,7 @@ func TestShareOfAFloodOfDeadLettersIsAnUpperBoundOnlyIfTheirTopicIsShared(t *tes
 }
 
 func TestPrefixTokenFindsItsSubscriptionsOnLinkedTopics(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t, func(d *rest.Deps) {
 			for _, name := range []string{"shop", "shop.s"} {
 				d.Tokens = append(d.Tokens, rest.Token{Name: name, Secret: name, Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{name}})
@@ -257,7 +257,7 @@ func TestPrefixTokenFindsItsSubscriptionsOnLinkedTopics(t *testing.T) {
 }
 
 func TestBusiestSegmentComesFirstAtAnyRate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", videosTopic, `{"scaling":{"min_segments":12}}`)
 		a.ok(t, nil, "POST", videosTopic+"/messages", `{"messages":[{"key":"b"}]}`)

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/smithy-go/encoding/cbor"
+	"github.com/aws/smithy-go/encoding/cbor" //nolint:staticcheck // its replacement needs the schemas that the SDK keeps private
 
 	"github.com/spillway-mq/spillway/tests/support/fakestores"
 )
@@ -146,6 +146,7 @@ func (a *account) describe(r *http.Request) object {
 	return nil
 }
 
+//nolint:staticcheck // see the import of cbor
 func (a *account) describeAlarms(request []byte) []byte {
 	var alarms cbor.List
 	for _, alarm := range a.find("", "AWS::CloudWatch::Alarm") {

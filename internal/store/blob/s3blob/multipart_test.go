@@ -115,7 +115,7 @@ func TestCompletionUnderFaults(t *testing.T) {
 		}
 	})
 	overtaken := func(r *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
-		_, _ = lost(r, send) //nolint:bodyclose // it returns no response
+		_, _ = lost(r, send)
 		return s3Error(409, "ConditionalRequestConflict")(r, send)
 	}
 	type on map[string]fault
