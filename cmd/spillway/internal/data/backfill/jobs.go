@@ -9,9 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"hash"
+	"hash/maphash"
 	"io"
 	"iter"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
@@ -22,6 +24,8 @@ import (
 const (
 	// memoryBytes is the size up to which a list needs no temporary file.
 	memoryBytes = 16 << 20
+	// backgroundHashBytes is the size from which hashing a job takes much longer than waking another thread for it.
+	backgroundHashBytes = 256 << 10
 	// indexInterval is the number of jobs between two entries of Jobs.index.
 	indexInterval = 1000
 	// maxCompared bounds the memory for counting duplicates that are not skipped.
@@ -40,7 +44,11 @@ type Jobs struct {
 
 	count uint64
 	sum   hash.Hash
-	seen  map[[16]byte]struct{}
+	// hashing adds the last job to sum. Until it is done, that job's bytes in buffer must not be overwritten.
+	hashing sync.WaitGroup
+	// seen has the fingerprint of each job: a hash for each of seeds. With 128 bits and random seeds, distinct jobs do not collide in practice.
+	seen  map[[2]uint64]struct{}
+	seeds [2]maphash.Seed
 	// The encoded jobs are the first fileBytes of file, followed by buffer.
 	file      *os.File
 	fileBytes int64
@@ -63,7 +71,11 @@ type job struct {
 
 // NewJobs returns an empty list. The caller must close it.
 func NewJobs() *Jobs {
-	return &Jobs{sum: sha256.New(), seen: make(map[[16]byte]struct{}), validator: batch.NewEncoder(batch.Options{})}
+	return &Jobs{
+		sum: sha256.New(), seen: make(map[[2]uint64]struct{}), seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()},
+		buffer:    make([]byte, 0, 2*memoryBytes), // growing would copy it several times, and untouched pages cost nothing
+		validator: batch.NewEncoder(batch.Options{}),
+	}
 }
 
 // Len returns the number of jobs.
@@ -92,46 +104,51 @@ func (j *Jobs) Add(m client.Message) error {
 	if m.DedupID != "" {
 		next.DedupID = []byte(m.DedupID)
 	}
-	if j.isDuplicate(&next) {
-		j.Duplicates++
-		if j.SkipDuplicates {
-			return nil
-		}
-	}
 	return j.add(&next)
 }
 
-func (j *Jobs) isDuplicate(next *job) bool {
-	identity := next.DedupID
+func (j *Jobs) isDuplicate(dedupID, content []byte) bool {
+	identity := dedupID
 	if len(identity) == 0 {
-		identity = next.appendContent(nil)
+		identity = content
 	}
-	sum := sha256.Sum256(identity)
-	id := [16]byte(sum[:])
-	_, seen := j.seen[id]
+	fingerprint := [2]uint64{maphash.Bytes(j.seeds[0], identity), maphash.Bytes(j.seeds[1], identity)}
+	_, seen := j.seen[fingerprint]
 	if j.SkipDuplicates || len(j.seen) < maxCompared {
-		j.seen[id] = struct{}{}
+		j.seen[fingerprint] = struct{}{}
 	}
 	return seen
 }
 
 func (j *Jobs) add(next *job) error {
+	j.hashing.Wait()
+	start := len(j.buffer)
+	extended := next.appendContent(j.buffer)
+	content := extended[start:]
+	if j.isDuplicate(next.DedupID, content) {
+		j.Duplicates++
+		if j.SkipDuplicates {
+			return nil
+		}
+	}
 	j.validator.Reset()
 	withoutBody := next.Record // a large body is uploaded, and so has another limit
 	withoutBody.Body = nil
 	if err := j.validator.Add(&withoutBody); err != nil {
 		return InvalidJobError{err}
 	}
-	start := len(j.buffer)
 	if j.count%indexInterval == 0 {
 		j.index = append(j.index, j.fileBytes+int64(start))
 	}
 	j.count++
 	j.HasKeys = j.HasKeys || len(next.Key) > 0
-	j.buffer = next.appendContent(j.buffer)
-	j.sum.Write(j.buffer[start:])
+	if len(content) < backgroundHashBytes {
+		j.sum.Write(content)
+	} else { // meanwhile the job is written to the file, and the caller reads the next one
+		j.hashing.Go(func() { j.sum.Write(content) })
+	}
 	// The checksum omits the time to live, which depends on the clock if the input has an expiry time.
-	j.buffer = binary.AppendUvarint(j.buffer, uint64(next.TTL))
+	j.buffer = binary.AppendUvarint(extended, uint64(next.TTL))
 	if len(j.buffer) < memoryBytes {
 		return nil
 	}
@@ -156,7 +173,10 @@ func (j *Jobs) spill() (err error) {
 }
 
 // checksum identifies the jobs and their order, however the input has encoded them.
-func (j *Jobs) checksum() string { return hex.EncodeToString(j.sum.Sum(nil)) }
+func (j *Jobs) checksum() string {
+	j.hashing.Wait()
+	return hex.EncodeToString(j.sum.Sum(nil))
+}
 
 // from iterates over the jobs after the first skip. An error ends the iteration.
 func (j *Jobs) from(skip uint64) iter.Seq2[*job, error] {

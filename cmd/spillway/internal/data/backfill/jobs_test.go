@@ -46,6 +46,22 @@ func TestChecksumIsStable(t *testing.T) {
 	}
 }
 
+// TestChecksumOfLargeJobsIsStable covers hashing in the background, also of a job whose place in the buffer the next one takes.
+func TestChecksumOfLargeJobsIsStable(t *testing.T) {
+	f := &fixture{T: t}
+	jobs := f.jobs()
+	jobs.SkipDuplicates = true
+	for _, body := range []struct {
+		letter byte
+		size   int
+	}{{'a', 17 << 20}, {'b', 1 << 20}, {'b', 1 << 20}, {'c', 8 << 20}, {'d', 1}, {'e', 4 << 20}} {
+		f.must(jobs.Add(client.Message{Body: bytes.Repeat([]byte{body.letter}, body.size)}))
+	}
+	if got, want := jobs.checksum(), "e4392d947589bb552eb84ee885c96da6225dec2e10df9567c9f768757a8b08e0"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestDuplicatesAreCountedOrSkipped(t *testing.T) {
 	for skip, wantLen := range map[bool]uint64{false: 5, true: 3} {
 		f := &fixture{T: t}
