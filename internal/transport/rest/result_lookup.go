@@ -78,6 +78,9 @@ func (s *server) waitForJobs(c *requestContext) error {
 
 func (s *server) waitFor(c *requestContext, req lookup.Request) error {
 	const longestWait = 100 * 365 * 24 * time.Hour
+	if !c.query.has("ids") { // the lookup of a job with the ID "wait" also has this path
+		return queue.Invalid("id", nil, `is "wait", which is not a job's id; use the id that the send returned, or add ids to wait for many jobs`)
+	}
 	wait := lookup.WaitRequest{Request: req, IDs: strings.FieldsFunc(c.query.text("ids"), func(r rune) bool { return r == ',' })}
 	if c.query.has("waited") {
 		waited, err := c.query.seconds("waited", longestWait)

@@ -84,13 +84,22 @@ func TestGetResultRejectsInvalidRequests(t *testing.T) {
 		id + "?subscription=billing":            "topic",
 		id + "?topic=a%20b&subscription=worker": "topic",
 		id + "?topic=orders&subscription=":      "subscription",
-		"wait" + job:                            "ids",
+		"wait" + job + "&ids=":                  "ids",
 		"wait" + job + "&ids=" + strings.Repeat(id+",", queue.MaxWaitIDs+1): "ids",
 		"wait" + job + "&waited=-1&ids=" + id:                               "waited",
 		id + job + "&wait=21":                                               "wait",
 	} {
 		got := a.do(t, "GET", orders+"/results/"+target, "").apiError()
 		wantError(t, target, &got, queue.CodeInvalidArgument, field)
+	}
+}
+
+func TestLookupOfTheIDWaitNamesTheID(t *testing.T) {
+	a := newAPI(t)
+	a.submitJob(t, "k")
+	for _, target := range []string{videosTopic + "/jobs/wait", videosTopic + ".results/results/wait?topic=videos&subscription=workers"} {
+		got := a.do(t, "GET", target, "").apiError()
+		wantError(t, target, &got, queue.CodeInvalidArgument, "id")
 	}
 }
 
