@@ -54,13 +54,16 @@ func (indexer) Supply(ctx context.Context, t *Transaction) error {
 // maxIndexedOps leaves room in a transaction for the update, the counter and the index of the leaves.
 const maxIndexedOps = meta.MaxTransactOps - 10
 
-// Attempts returns the number of the delivery of each message. It reads the cursor record, unless the update was planned from that.
-// A claim that the record lacks has no number, and fails the update.
+// Attempts returns the number of the delivery of each message. It reads the cursor record, unless the update was planned from that
+// or the cache has the claims, whose numbers never change. A claim that the record lacks has no number, and fails the update.
 func (t *Transaction) Attempts(ctx context.Context) (_ map[queue.Offset]uint32, err error) {
 	cur, planned := t.attempt.Read, t.attempt.planned
-	if cur == nil || cur.Claims[planned[0].Claim].Attempt == 0 {
-		cur, err = planned[0].set.s.Cursors.ReadWithRetry(ctx, t.Record)
-		if cur == nil {
+	s := planned[0].set.s
+	if !t.hasClaimsIn(cur) {
+		cur = recent[*record.Cursor](s.RecordCache, t.Record)
+	}
+	if !t.hasClaimsIn(cur) {
+		if cur, err = s.Cursors.ReadWithRetry(ctx, t.Record); cur == nil {
 			return nil, err
 		}
 	}
@@ -73,6 +76,15 @@ func (t *Transaction) Attempts(ctx context.Context) (_ map[queue.Offset]uint32, 
 		}
 	}
 	return attempts, nil
+}
+
+func (t *Transaction) hasClaimsIn(cur *record.Cursor) bool {
+	for i := range t.attempt.planned {
+		if cur == nil || cur.Claims[t.attempt.planned[i].Claim].Attempt == 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // ackInHalves repeats the ack of the receipts whose jobs were too scattered for one transaction, and replaces their errors.

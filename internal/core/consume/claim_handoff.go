@@ -137,9 +137,6 @@ func (c *claimPass) acceptsHandoff() bool {
 	if sub.Policy().Dispatched {
 		return false // the dispatcher would take the claim for another dispatcher's, and not wait for it to expire
 	}
-	if sub.ResultTopic != "" {
-		return false // that topic may have filled up while the poll slept
-	}
 	return !c.paused() && !sub.HasRateLimit() && len(sub.Filter.Headers) == 0 && c.req.selector == nil && !c.m.IsView()
 }
 
@@ -273,6 +270,9 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 	if due, _ := cursors.DueEntries(sub, end.cur, pass.now); len(due) > 0 || !pass.acceptsHandoff() {
 		return nil
 	}
+	if mayDeliver := pass.checkResultTopic(poll.ctx); !mayDeliver { // that topic may have filled up meanwhile
+		return nil
+	}
 	bytesLeft := pass.BytesLeft
 	for i := range op.Refs {
 		bytesLeft -= op.Refs[i].Bytes
@@ -288,6 +288,7 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 		return nil
 	}
 	p.stampLastClaim(pass.now)
+	pass.claimsOnlyAppended = !slices.ContainsFunc(p.claims, func(pc plannedClaim) bool { return pc.claim.Parts[0].Lo < end.head.Next })
 	return p
 }
 

@@ -23,7 +23,7 @@ const maxPassesOverCancels = 8
 
 // checkJobs takes the cancelled jobs out of the pass's claims, and adds the progress of the others. After an error, nothing stays claimed.
 func (c *claimPass) checkJobs(ctx context.Context) error {
-	if !c.sub.JobQueue {
+	if !c.sub.JobQueue || c.claimsOnlyAppended { // such a job has not run before, and every cancel of it sees its claim
 		return nil
 	}
 	records := c.jobRecords()

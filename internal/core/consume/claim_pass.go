@@ -126,6 +126,8 @@ type claimPass struct {
 	signaled, waited bool
 	// ends are the segments in which the pass found no new messages. They are recorded only for a handoff.
 	ends []segmentEnd
+	// claimsOnlyAppended is set if the pass's claims share a transaction with the append of all their messages.
+	claimsOnlyAppended bool
 
 	// promotionPending is set if delayed messages are due, but not in the segments yet.
 	promotionPending bool

@@ -27,6 +27,14 @@ type RecordCache interface {
 	Cached(key meta.Key, maxAge time.Duration) meta.Record
 }
 
+// recent returns the cached record at key, or nil. cache may be nil.
+func recent[R meta.Record](cache RecordCache, key meta.Key) (rec R) {
+	if cache != nil {
+		rec, _ = cache.Cached(key, maxCachedAge).(R)
+	}
+	return rec
+}
+
 // NoteRemoteWrite says that another process has written to a topic, so that the records cached until now are outdated.
 func (s *Service) NoteRemoteWrite(topic queue.TopicID) { s.cache.remoteWrites.Add(topic, s.Clock()) }
 

@@ -71,7 +71,7 @@ type Deps struct {
 	Logger *slog.Logger
 	// Locker, unless nil, lets updates that conflict take turns.
 	Locker Locker
-	// RecordCache, unless nil, saves the reads of long polls on a busy topic.
+	// RecordCache, unless nil, saves the reads of long polls, and of acks that describe their jobs, on a busy topic.
 	RecordCache RecordCache
 	// DeadLettered, unless nil, is called with the number of messages that were moved to a dead-letter topic.
 	DeadLettered func(messages int)
@@ -214,6 +214,9 @@ func New(d Deps) *Service {
 	views := logview.New(logview.Deps{
 		Presigner: d.Presigner, Log: d.Log, Catalog: d.Catalog, Clock: d.Clock, Logger: d.Logger,
 		MaxInlineBytes: d.MaxInlineBytes, HiddenScopes: d.HiddenScopes, Payloads: d.Payloads,
+		RecentHead: func(seg queue.SegmentID) *record.Head {
+			return recent[*record.Head](d.RecordCache, record.HeadKey(seg))
+		},
 	})
 	store := cursors.New(cursors.Deps{
 		Meta: d.Meta, Locker: d.Locker, Views: views, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, MaxCursorBytes: d.MaxCursorBytes,

@@ -17,17 +17,21 @@ type Metadata struct {
 	Err error
 }
 
-// ReadMetadata returns the Metadata of each message, and avoids reading large bodies. Unlike Find, it may use cached pages. It reads
-// the index of each batch once, and those of different batches concurrently.
+// ReadMetadata returns the Metadata of each message, and avoids reading large bodies. Unlike Find, it may use cached heads and pages.
+// It reads the index of each batch once, and those of different batches concurrently.
 func (l *Locator) ReadMetadata(ctx context.Context, ids []queue.MessageID) []Metadata {
 	out, runs := make([]Metadata, len(ids)), make([]Run, len(ids))
 	var byRef [][]int
 	groupOf := make(map[queue.MessageID]int) // by the ref's first message
+	last := make(map[queue.SegmentID]queue.Offset)
+	for _, id := range ids {
+		last[id.Segment] = max(last[id.Segment], id.Offset)
+	}
 	var outage error
 	for i, id := range ids {
 		found, err := false, outage
 		if err == nil {
-			runs[i], found, err = l.locate(ctx, id)
+			runs[i], found, err = l.locate(ctx, id, last[id.Segment])
 		}
 		if queue.Retryable(err) {
 			outage = err // each further read would add to the wait
@@ -61,12 +65,13 @@ func (l *Locator) ReadMetadata(ctx context.Context, ids []queue.MessageID) []Met
 	return out
 }
 
-// locate returns the run of one message, unless it is gone.
-func (l *Locator) locate(ctx context.Context, id queue.MessageID) (_ Run, found bool, _ error) {
+// locate returns the run of one message, unless it is gone. last is the highest offset of its segment that will be located.
+func (l *Locator) locate(ctx context.Context, id queue.MessageID, last queue.Offset) (_ Run, found bool, _ error) {
 	v, err := l.viewWithoutHead(ctx, id.Segment)
 	if v == nil {
 		return Run{}, false, err
 	}
+	v.UseRecentHead(last)
 	loc, ok, _, err := v.Locate(ctx, id.Offset)
 	if err != nil || !ok || loc.Lost() || loc.Ref.Dropped() {
 		return Run{}, false, err

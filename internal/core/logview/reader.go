@@ -52,6 +52,8 @@ type Deps struct {
 	HiddenScopes bool
 	// Payloads says whether the store expires payload records by itself.
 	Payloads record.PayloadExpiry
+	// RecentHead, unless nil, returns a head that this process has written or read a moment ago, or nil. It makes no store call.
+	RecentHead func(queue.SegmentID) *record.Head
 }
 
 // MaxCacheEntries limits each cache of facts about segments or cursors. A missing entry costs a read.

@@ -117,6 +117,16 @@ func (v *View) LoadHead(ctx context.Context) error {
 	return nil
 }
 
+// UseRecentHead saves a view without a head the read of it, if a recent one has the message at last. The view must not be asked for later ones.
+func (v *View) UseRecentHead(last queue.Offset) {
+	if v.Head != nil || v.s.RecentHead == nil {
+		return
+	}
+	if h := v.s.RecentHead(v.ID); h != nil && last < h.Next {
+		v.SetHead(h)
+	}
+}
+
 // SetHead gives the view a head that has just been read.
 func (v *View) SetHead(h *record.Head) {
 	v.s.noteHead(h, v.Now)

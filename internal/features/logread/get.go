@@ -15,11 +15,16 @@ type Getter struct {
 	m     *catalog.Map
 	form  bodyForm
 	views map[queue.SegmentID]*logview.View
+	// recentHeads allows heads that the process has written or read a moment ago.
+	recentHeads bool
 }
 
-// NewGetter returns a Getter that returns bodies as MessagePrefix does, but an upload of any size by reference.
+// NewGetter returns a Getter that returns bodies as MessagePrefix does, but an upload of any size by reference. It is meant for messages
+// that may just have been appended, and can miss a truncation that another process has made a moment ago.
 func (s *Service) NewGetter(m *catalog.Map, bodyBytes *int) *Getter {
-	return s.newGetter(m, bodyForm{prefix: bodyBytes, uploadsByReference: true})
+	g := s.newGetter(m, bodyForm{prefix: bodyBytes, uploadsByReference: true})
+	g.recentHeads = true
+	return g
 }
 
 func (s *Service) newGetter(m *catalog.Map, form bodyForm) *Getter {
@@ -66,6 +71,9 @@ func (g *Getter) viewOf(ctx context.Context, id queue.MessageID) (*logview.View,
 	}
 	v := g.s.Views.NewView(g.m, seg, g.s.Clock.Millis())
 	g.views[id.Segment] = v
+	if g.recentHeads {
+		v.UseRecentHead(id.Offset)
+	}
 	err = v.LoadHead(ctx)
 	return v, err
 }

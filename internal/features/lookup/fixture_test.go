@@ -105,9 +105,14 @@ func (f *fixture) delayedID(id string) queue.DelayedID {
 }
 
 // claim claims up to limit jobs, and returns their results.
-func (f *fixture) claim(limit int) (results []result.Result) {
+func (f *fixture) claim(limit int) []result.Result {
 	f.t.Helper()
-	for _, d := range f.Claim(f.jobs, worker, limit).Deliveries {
+	return f.resultsOf(f.Claim(f.jobs, worker, limit))
+}
+
+func (f *fixture) resultsOf(claimed consume.Claimed) (results []result.Result) {
+	f.t.Helper()
+	for _, d := range claimed.Deliveries {
 		framing.EachMessage(framing.FromDelivery(&d), func(m wire.Delivered, err error) {
 			f.Must(err)
 			results = append(results, result.Result{Receipt: m.Receipt, Body: append([]byte(nil), m.Body...)})

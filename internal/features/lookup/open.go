@@ -24,8 +24,8 @@ type request struct {
 	resultRefs   map[record.IndexedRef]queue.Offset
 }
 
-// subscriptionReader reads a subscription from the cache or past it. A lookup must bypass the cache, because a seek makes finished
-// jobs pending again.
+// subscriptionReader reads a subscription from the cache or past it. A lookup must usually bypass the cache, because a seek makes
+// finished jobs pending again.
 type subscriptionReader func(ctx context.Context, topic, name string) (*catalog.Map, *record.Subscription, error)
 
 // open reads the jobs' topic and subscription, and checks that they permit the lookup.

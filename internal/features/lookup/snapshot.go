@@ -87,6 +87,10 @@ func (q *query) readIndex(ctx context.Context) (_ *snapshot, err error) {
 			return nil, err
 		}
 	}
+	return q.snapshotOf(read), nil
+}
+
+func (q *query) snapshotOf(read *indexRead) *snapshot {
 	s := &snapshot{read: read}
 	for _, item := range read.items {
 		switch rec := item.Record.(type) {
@@ -104,7 +108,7 @@ func (q *query) readIndex(ctx context.Context) (_ *snapshot, err error) {
 			}
 		}
 	}
-	return s, nil
+	return s
 }
 
 // isNewer compares two records of the job, which has run again after a seek. The current round wins whatever the clocks say.

@@ -97,10 +97,10 @@ func (r *request) await(ctx context.Context, jobs []*query, hold, waited time.Du
 		if err := w.wait(ctx, &timer); err != nil || len(w.changed) == 0 {
 			return r.hideScanError(err)
 		}
-		if first && !w.quiet { // the cached name may lead to a link's former target, which does not know the jobs
+		if first && w.pendingIn == "" { // the cached name may lead to a link's former target, which does not know the jobs
 			r.topic = nil
 		}
-		moved, err := r.lookUp(ctx, w.changed, func(e Ended) bool {
+		moved, err := r.lookUp(ctx, w, func(e Ended) bool {
 			added = true
 			return add(e)
 		})
@@ -120,19 +120,22 @@ func (r *request) hideScanError(err error) error {
 	return err
 }
 
-// lookUp takes one step for each job, and adds those that have ended. It returns the jobs that have led to a later message, for
-// the next scan to check together. There are none if add has returned false.
-func (r *request) lookUp(ctx context.Context, jobs []*query, add func(Ended) bool) (moved []*query, _ error) {
-	barrier := r.Meta.Barrier()
-	if err := r.open(ctx, r.Views.ReloadSubscription); err != nil {
-		return nil, err
+// lookUp takes one step for each job that a watch reports, and adds those that have ended. It returns the jobs that have led to a
+// later message, for the next scan to check together. There are none if add has returned false.
+func (r *request) lookUp(ctx context.Context, w *watch, add func(Ended) bool) (moved []*query, _ error) {
+	barrier, jobs := r.Meta.Barrier(), w.changed
+	prefetched := r.prefetchIfJustEnded(ctx, w)
+	if !prefetched {
+		if err := r.open(ctx, r.Views.ReloadSubscription); err != nil {
+			return nil, err
+		}
 	}
 	slices.SortFunc(jobs, func(a, b *query) int {
 		return cmp.Or(cmp.Compare(a.job.Segment, b.job.Segment), cmp.Compare(a.job.Offset, b.job.Offset))
 	})
 	added := false
 	for i, q := range jobs {
-		if i%lookupsPerRead == 0 {
+		if !prefetched && i%lookupsPerRead == 0 {
 			if err := r.prefetch(ctx, jobs[i:min(i+lookupsPerRead, len(jobs))]); err != nil {
 				return nil, err
 			}
@@ -157,6 +160,24 @@ func (r *request) lookUp(ctx context.Context, jobs []*query, add func(Ended) boo
 		return moved, nil
 	}
 	return moved, barrier.Wait(ctx)
+}
+
+// prefetchIfJustEnded reports whether all of a watch's changed jobs have records of the round in which it has seen them pending. They have
+// then ended during the request, whatever seek the cache has missed, so the subscription need not be read again.
+func (r *request) prefetchIfJustEnded(ctx context.Context, w *watch) bool {
+	if w.pendingIn == "" || w.pendingIn != w.round || len(w.changed) > lookupsPerRead {
+		return false
+	}
+	if slices.ContainsFunc(w.changed, func(q *query) bool { return !q.hasJobID() }) {
+		return false
+	}
+	if r.open(ctx, r.Catalog.OpenSubscription) != nil || r.sub.ID != w.round || r.prefetch(ctx, w.changed) != nil {
+		return false
+	}
+	return !slices.ContainsFunc(w.changed, func(q *query) bool {
+		found := q.snapshotOf(q.prefetched)
+		return found.rec == nil || found.rec.Round != w.round
+	})
 }
 
 // concernsOneJob reports whether a lookup's error is final for its job, and says nothing about the others.

@@ -41,9 +41,10 @@ type watch struct {
 	watcher *watcher
 	jobs    []watchedJob
 	since   time.Time
-	// last makes the next scan end the watch, whatever it finds. quiet is set once a scan has found all jobs pending.
-	// Service.mu guards both.
-	last, quiet bool
+	// last makes the next scan end the watch, whatever it finds. pendingIn is set once a scan has found all jobs pending, to the
+	// subscription's round at that scan, and round to that at the latest scan. Service.mu guards them.
+	last             bool
+	pendingIn, round queue.SubscriptionID
 
 	// done is closed when the watcher has ended the watch. The request may then read the fields below.
 	done    chan struct{}
@@ -209,7 +210,10 @@ func (wr *watcher) scan(ctx context.Context, watches []*watch) (func(*watchedJob
 
 // report ends the watches that a scan concerns. It returns the number of jobs that remain, and the age of their youngest wait.
 func (wr *watcher) report(watches []*watch, last []bool, pending func(*watchedJob) bool, err error) (jobs int, age time.Duration) {
+	var round queue.SubscriptionID
 	switch {
+	case err == nil:
+		round = wr.sub.ID
 	case queue.Is(err, queue.KindNotFound), queue.Is(err, queue.KindCorrupt):
 		// Each request finds out for itself what that means for its jobs, and what its caller may learn of it.
 		pending, err = func(*watchedJob) bool { return false }, nil
@@ -228,10 +232,11 @@ func (wr *watcher) report(watches []*watch, last []bool, pending func(*watchedJo
 	wr.mu.Lock()
 	defer wr.mu.Unlock()
 	for i, w := range watches {
+		w.round = round
 		if err != nil || last[i] || len(changed[i]) > 0 {
 			wr.end(w, changed[i], err)
 		} else {
-			w.quiet = true
+			w.pendingIn = round
 		}
 	}
 	var youngest time.Time

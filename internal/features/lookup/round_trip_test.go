@@ -1,0 +1,140 @@
+package lookup_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+)
+
+// runOnServer runs a test on a job queue, in a process that caches its writes as one on PostgreSQL does, and has finished one job.
+func runOnServer(t *testing.T, test func(*fixture)) {
+	t.Helper()
+	runWith(t, system.Deps{Profile: system.PostgreSQL()}, func(f *fixture) {
+		f.useJobQueue()
+		f.Restart(func(d *system.Deps) { d.RecordCache, d.Meta = teststore.NewRecordCache(d.Meta) })
+		f.send(numbered(1, nil)...)
+		f.work(1)
+		test(f)
+	})
+}
+
+// startPoll returns once a long poll sleeps.
+func (f *fixture) startPoll() <-chan consume.Claimed {
+	claimed := make(chan consume.Claimed, 1)
+	go func() {
+		got, err := f.Consume.Claim(f.t.Context(), consume.ClaimRequest{Topic: f.jobs, Subscription: worker, MaxMessages: 1, Wait: queue.MaxWait})
+		if err != nil {
+			f.t.Errorf("the long poll failed: %v", err)
+		}
+		claimed <- got
+	}()
+	time.Sleep(time.Millisecond)
+	return claimed
+}
+
+// A caller waits for each of these calls in turn.
+func TestStoreCallsOfARoundTrip(t *testing.T) {
+	const ackAndWait = "add jobs 1, append 1, get all head 2, get all job index 1, put job index 2, put payload 1, settle 1, transact 1"
+	runOnServer(t, func(f *fixture) {
+		poll := f.startPoll()
+		var id string
+		var claimed consume.Claimed
+		f.WantOps("the send and the claim", "append 1, put payload 1, take 1, transact 1", func() {
+			id = f.send(numbered(1, nil)...)[0]
+			claimed = <-poll
+		})
+		f.WantOps("the ack and the wait", ackAndWait, func() {
+			out, late := f.waitWhile(id, func() {
+				time.Sleep(10 * time.Millisecond)
+				f.ack(f.resultsOf(claimed)...)
+			})
+			if describe(out) != "0" || out.Attempts != 1 || late > 0 {
+				f.t.Errorf("got %q of attempt %d after %v", describe(out), out.Attempts, late)
+			}
+		})
+	})
+}
+
+func TestNoJobIsHandedOffOnceItsResultTopicIsUnusable(t *testing.T) {
+	runOnServer(t, func(f *fixture) {
+		poll := f.startPoll()
+		f.Must(f.Delay.Seal(f.t.Context(), f.results, false))
+		f.send(numbered(1, nil)...)
+		if got := <-poll; len(got.Deliveries) > 0 || !got.Paused {
+			f.t.Errorf("the long poll has returned %+v", got)
+		}
+	})
+}
+
+func TestHandedOffJobCanBeCancelled(t *testing.T) {
+	runOnServer(t, func(f *fixture) {
+		poll := f.startPoll()
+		id := f.send(numbered(1, nil)...)[0]
+		f.Must(f.Cancel.Cancel(f.t.Context(), f.jobs, id))
+		errs, err := f.Results.Ack(f.t.Context(), f.jobs, worker, f.resultsOf(<-poll))
+		if err != nil || queue.CodeOf(errs[0]) != queue.CodeJobCancelled {
+			f.t.Errorf("the ack has returned %v and %v", errs, err)
+		}
+		f.want(id, wire.JobCancelled)
+	})
+}
+
+func TestAckLooksPastCachedRecordsThatLackItsJobs(t *testing.T) {
+	runOnServer(t, func(f *fixture) {
+		ids := f.send(produce.Message{Key: []byte("here")})
+		jobs := f.claim(1)
+		server := f.Process
+		f.Process = f.NewProcess()
+		ids = append(ids, f.send(produce.Message{Key: []byte("elsewhere")})...)
+		jobs = append(jobs, f.claim(1)...)
+		f.Process = server
+		f.ack(jobs...)
+		for i, key := range []string{"here", "elsewhere"} {
+			if out := f.get(ids[i]); out.Key != key || out.Attempts != 1 {
+				f.t.Errorf("got the key %q and attempt %d, want %q and 1", out.Key, out.Attempts, key)
+			}
+		}
+	})
+}
+
+// The waiting process still has the round from before the seek in its cache.
+func TestWaitAfterASeekElsewhereGetsTheNewResult(t *testing.T) {
+	runOnServer(t, func(f *fixture) {
+		id := f.send(numbered(1, nil)...)[0]
+		f.work(1)
+		other := f.NewProcess()
+		f.Must(other.Topics.Seek(f.t.Context(), f.jobs, worker, topics.Start{Kind: topics.StartEarliest}))
+		out, _ := f.waitWhile(id, func() {
+			time.Sleep(10 * time.Millisecond)
+			f.Process = other
+			jobs := f.claim(2)
+			jobs[1].Body = []byte("again")
+			f.ack(jobs...)
+		})
+		if describe(out) != "again" {
+			f.t.Errorf("got %q", describe(out))
+		}
+	})
+}
+
+// A worker that has not heard of the seek ends the job in the old round, and without a record. It is pending in the new one.
+func TestWaitOutlastsAPlainAckFromBeforeASeek(t *testing.T) {
+	runWith(t, system.Deps{Profile: system.PostgreSQL()}, func(f *fixture) {
+		id := f.send(numbered(1, nil)...)[0]
+		job := f.claim(1)[0]
+		out, late := f.waitWhile(id, func() {
+			f.Must(f.NewProcess().Topics.Seek(f.t.Context(), f.jobs, worker, topics.Start{Kind: topics.StartEarliest}))
+			f.Ack(f.jobs, worker, job.Receipt)
+		})
+		if out.State != wire.JobPending || late != queue.MaxWait {
+			f.t.Errorf("got %q after %v", describe(out), late)
+		}
+	})
+}
