@@ -114,7 +114,7 @@ func (p *plan) hasShortLimitedBacklog() bool {
 func (g *claimGroup) chainBacklog(ctx context.Context, turn *segmentTurn) error {
 	turn.stalled = !g.needsChaining(turn)
 	g.triedChaining, g.conflicts, g.wastedUnits = true, 0, 0
-	defer func() { g.now, turn.deadline = max(g.now, g.s.Clock.Millis()), turn.deadline.AtLeast(minTurnTime) }()
+	defer func() { g.now, turn.deadline = max(g.now, g.s.Clock.Millis()), turn.deadline.AtLeast(g.turnTime()) }()
 	before := turn.first
 	if elected, err := g.beginDistribution(ctx, turn, record.DistributionAbandoned); !elected {
 		return err

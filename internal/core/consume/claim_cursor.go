@@ -73,8 +73,8 @@ func claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybac
 		ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
 		defer cancel()
 	}
-	turn.deadline = waiters[0].pass.deadline.AtLeast(minTurnTime)
 	g := newClaimGroup(waiters, acks)
+	turn.deadline = waiters[0].pass.deadline.AtLeast(g.turnTime())
 
 	var err error
 	if !g.sub.HasRateLimit() {

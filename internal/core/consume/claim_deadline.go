@@ -26,6 +26,17 @@ const (
 	fruitlessSearchTime = 50 * time.Millisecond
 )
 
+// turnTime returns the time that the group gets at a cursor, however long its requests have waited.
+//
+// The claims of an asynchronous trigger keep arriving while a turn moves its backlog to chains. In minTurnTime, only a few of them would
+// be served before the next such turn. No client waits for them, and the dispatcher would repeat the others at once.
+func (g *claimGroup) turnTime() time.Duration {
+	if g.ownsChains() && g.sub.Policy().LongClaims {
+		return maxPassTime
+	}
+	return minTurnTime
+}
+
 // outOfTime reports whether the pass must leave the remaining segments to the next one. A pass that has only found empty segments
 // continues, because the next one would have to read them again.
 func (c *claimPass) outOfTime() bool {

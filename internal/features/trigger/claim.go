@@ -88,6 +88,7 @@ func (c *claimer) startClaims(ctx context.Context, now queue.Millis, calls, size
 		c.claimFor(ctx, j, size, searches)
 		c.jobs.add(j)
 	}
+	c.pace.claiming = c.claiming > 0
 }
 
 // jobLimit returns how many jobs the dispatcher may have.

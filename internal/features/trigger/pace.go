@@ -15,6 +15,8 @@ const (
 	keyedJobsPerSecond = 50
 	// paceBurst sets the size of a burst: the claims that the rate allows in this time may start together.
 	paceBurst = 250 * time.Millisecond
+	// paceCatchUp is how much of the time that was lost in waiting for claims is made up for. With a burst, that is a second of the rate.
+	paceCatchUp = time.Second - paceBurst
 	// segmentMemory is how long a segment counts after its last job. A backlog may be in only some of the segments.
 	segmentMemory = 500 * time.Millisecond
 )
@@ -28,6 +30,8 @@ type jobPace struct {
 	claimedAt map[queue.SegmentID]queue.Millis
 	// paidUntil advances by one interval with each claim. No claim starts while it is paceBurst or more ahead of the clock.
 	paidUntil time.Time
+	// claiming is set if the dispatcher had claims in flight when it last waited. Otherwise it lacked messages or room, and has lost no time.
+	claiming bool
 }
 
 // applies reports whether there is a limit.
@@ -61,8 +65,10 @@ func (p *jobPace) take(now queue.Millis) bool {
 	switch {
 	case interval == 0:
 		return true
-	case ahead < 0 || ahead > horizon: // the clock may have been set back
+	case ahead < 0 && !p.claiming || ahead > horizon: // the clock may have been set back
 		p.paidUntil = now.Time()
+	case ahead < -paceCatchUp:
+		p.paidUntil = now.Time().Add(-paceCatchUp)
 	case ahead >= paceBurst:
 		return false
 	}
