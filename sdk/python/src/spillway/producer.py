@@ -10,7 +10,7 @@ from concurrent.futures import Future, wait
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
-from threading import Condition, RLock, Thread
+from threading import Condition, RLock
 from typing import Self, Unpack
 
 from .api_calls import AsyncClient, Client, require
@@ -23,6 +23,7 @@ from .ledger import Ledger
 from .runtime import run_blocking
 from .sender import Sender
 from .sources import Body
+from .spare_threads import run_in_thread
 
 __all__ = ["AsyncProducer", "Options", "Producer", "Sent"]
 
@@ -128,7 +129,7 @@ class Producer(BaseProducer):
             was_idle = not self._buffered
             self._enqueue(pending)
         if was_idle:  # outside the lock, which does not exclude other greenlets if it is older than gevent's patches
-            self._start_draining()
+            run_in_thread(self._drain, "spillway-producer", daemon=False)
         if must_wait:
             wait([future])
         return future
@@ -146,12 +147,6 @@ class Producer(BaseProducer):
         """
         with self._changed, self._ledger.flushing() as flush:
             self._changed.wait_for(lambda: not flush.unfinished)
-
-    def _start_draining(self) -> None:
-        try:
-            Thread(target=self._drain, name="spillway-producer", daemon=False).start()
-        except RuntimeError:  # no thread can start, and the message is already queued
-            self._drain()
 
     def _drain(self) -> None:
         buffered = self._buffered

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple, Protocol
 import httpcore
 
 from .connections import Pool, Pools, enlarge_reads
+from .spare_threads import run_in_thread
 from .urls import DEFAULT_PORTS, Site, split_url
 
 type Work[T] = Coroutine[Any, Any, T]
@@ -339,10 +340,7 @@ class Threads:
         return ThreadSignal()
 
     def start(self, work: Work[None], name: str) -> None:
-        try:
-            Thread(target=run_blocking, args=(work,), name=name, daemon=True).start()
-        except RuntimeError:  # the system allows no more threads
-            run_blocking(work)
+        run_in_thread(partial(run_blocking, work), name, daemon=True)
 
     async def sleep(self, seconds: float) -> None:
         if seconds:
