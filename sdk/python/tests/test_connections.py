@@ -7,10 +7,10 @@ from unittest.mock import patch
 
 import httpcore
 
-from spillway import UnavailableError
+from spillway import TooLargeError, UnavailableError
 from spillway.runtime import in_thread
 from spillway.urls import split_url
-from support import Flavor, both_flavors, json_reply
+from support import Awaited, Flavor, ProxyHandler, both_flavors, json_reply
 
 
 class Connections:
@@ -37,6 +37,24 @@ class Connections:
         with patch("spillway.connections.KEEP_ALIVE", 0):
             await self.burst(1)
         await self.until(lambda: sum(connection.fileno() >= 0 for connection in self.proxy.connections) == 1)
+
+
+class Writes(Flavor):
+    threaded = True
+
+    async def test_request_is_one_write(self) -> None:
+        stream = httpcore._backends.sync.SyncStream
+        with patch.object(stream, "write", autospec=True, side_effect=stream.write) as write:
+            await self.admin.call("POST", f"/v1/topics/{self.topic}/messages", {"messages": [{"body": "a"}]})
+        [call] = write.call_args_list
+        self.assertRegex(call.args[1], rb'(?s)^POST .*"a"}]}$')
+
+    async def test_response_is_read_although_the_server_has_not_read_the_body(self) -> None:
+        def refuse(request: ProxyHandler) -> None:
+            request.send_error(413)
+
+        with patch.object(ProxyHandler, "do_POST", refuse), self.assertRaises(TooLargeError):
+            await Awaited(self.connect(self.proxy.url, retry_for=0)).call("POST", "/any", {"body": "a" * (32 << 20)})
 
 
 class ManyCalls(Flavor):

@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field, fields
 from datetime import timedelta
 from email.utils import parsedate_to_datetime
+from functools import lru_cache
 from typing import Any, ClassVar
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
@@ -91,9 +92,10 @@ def backoff_delays() -> Iterator[float]:
         backoff = min(2 * backoff, 5)
 
 
-def process_name() -> str:
-    """Returns the default name of a consumer. It is not cached, because a forked process needs its own."""
-    return re.sub("[^!-~]", "_", f"{socket.gethostname()}:{os.getpid()}")[-MAX_CONSUMER_NAME:]
+@lru_cache(maxsize=1)
+def process_name(process: int) -> str:
+    """Returns the default name of a consumer."""
+    return re.sub("[^!-~]", "_", f"{socket.gethostname()}:{process}")[-MAX_CONSUMER_NAME:]
 
 
 def route(topic: str) -> str:
@@ -134,10 +136,15 @@ def with_query(path: str, **parameters: str | None) -> str:
     return f"{path}?{query}" if query else path
 
 
+@lru_cache(maxsize=1)  # all responses of a second have the same date
+def parse_date(date: str) -> float:
+    return parsedate_to_datetime(date).timestamp()
+
+
 def clock_offset(date: str) -> float:
     """Estimates how far the server's clock is ahead of the local one, from a Date header that has just arrived."""
     try:
-        ahead = parsedate_to_datetime(date).timestamp() - time.time()
+        ahead = parse_date(date) - time.time()
     except ValueError:
         return 0
     # The header has whole seconds, so a local clock within that second counts as correct.
@@ -475,7 +482,7 @@ class BaseClient:
         timeout = call.timeout + wait + len(body or b"") / SLOWEST_UPLOAD
         headers = {"Content-Type": "application/json"} | call.headers
         if method == "POST" and call.path.endswith(CONSUMER_ACTIONS):
-            headers.setdefault("Spillway-Consumer", self.consumer_name or process_name())
+            headers.setdefault("Spillway-Consumer", self.consumer_name or process_name(os.getpid()))
         request = Request(method, address + call.path, headers, body, timeout, is_long_poll=wait > 0, abort=call.abort)
         if self._endpoints.deployment:
             request.headers[DEPLOYMENT_HEADER] = self._endpoints.deployment

@@ -100,7 +100,7 @@ class Pool[H: Http]:
 
 
 class Pools[H: Http]:
-    """The pools of one process or event loop. `kind` is the pool class of httpcore that creates the connections."""
+    """The pools of one process or event loop. `kind` returns a pool of httpcore, which creates the connections."""
 
     def __init__(self, kind: Any, tls: ssl.SSLContext | None, owner: object, *, for_transfers: bool = False) -> None:  # noqa: ANN401
         self.owner, self._kind, self._tls, self._for_transfers = owner, kind, tls, for_transfers

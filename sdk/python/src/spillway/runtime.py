@@ -24,6 +24,7 @@ from typing import Any, NamedTuple, Protocol
 import httpcore
 
 from .connections import Pool, Pools, enlarge_reads
+from .joined_writes import JoiningBackend
 from .spare_threads import run_in_thread
 from .urls import DEFAULT_PORTS, Site, split_url
 
@@ -119,7 +120,7 @@ class Abort:
 
 @dataclass
 class Request:
-    """Only Threads supports an iterator as the body, and `receive`."""
+    """Only Threads supports `receive`, and only that for transfers streams an iterator as the body."""
 
     method: str
     url: str
@@ -310,9 +311,8 @@ class Threads:
         self._local: dict[int, dict[Hashable, Any]] = {}  # by process
 
     def _new_pools(self) -> Pools[httpcore.ConnectionInterface]:
-        pools = Pools[httpcore.ConnectionInterface](
-            httpcore.ConnectionPool, self._tls, os.getpid(), for_transfers=self._for_transfers
-        )
+        kind = partial(httpcore.ConnectionPool, network_backend=None if self._for_transfers else JoiningBackend())
+        pools = Pools[httpcore.ConnectionInterface](kind, self._tls, os.getpid(), for_transfers=self._for_transfers)
         weakref.finalize(self, close_pools, pools).atexit = False  # closing a Client is optional
         return pools
 
