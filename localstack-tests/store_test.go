@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation"
 	cloudformationtypes "github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	dynamodbtypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
@@ -83,6 +84,10 @@ func restored(t *testing.T, w *deployer, d *deployment) {
 			done[*s3.DeleteObjectOutput](t)(s.s3.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: &d.BucketName, Key: m.Key, VersionId: m.VersionId}))
 		}
 	}
+	eventually(t, "the restore ends", func() bool { // a deployment refuses the table until then
+		out, err := s.dynamodb.DescribeTable(t.Context(), &dynamodb.DescribeTableInput{TableName: &table})
+		return err == nil && out.Table.TableStatus == dynamodbtypes.TableStatusActive
+	})
 	again := w.deploy(t, d.stack, "bucket="+d.BucketName, "table="+table, "-replace-store="+d.TableName)
 	if again.TableName != table || again.api != d.api || !strings.Contains(again.Settings, `"rateLimit":"500"`) {
 		t.Fatalf("deployed on %s: %+v", table, again)
