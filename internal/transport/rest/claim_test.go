@@ -325,6 +325,17 @@ func TestClaimReturnsEveryField(t *testing.T) {
 	wantEqual(t, "empty claim", string(a.ok(t, nil, "POST", claims, "").body), "{\"messages\":[]}\n")
 }
 
+func TestClaimHasALengthUnlessItIsStreamed(t *testing.T) {
+	a := newAPI(t)
+	for size, hasLength := range map[int]bool{1: true, 50_000: true, 200_000: false} {
+		a.produce(t, `{"body":"`+strings.Repeat("x", size)+`"}`)
+		got := a.do(t, "POST", claims, `{}`, "Accept-Encoding", "identity")
+		if len(got.body) < size || (got.ContentLength == int64(len(got.body))) != hasLength {
+			t.Errorf("a body of %d bytes: the response has %d bytes, and the length %d", size, len(got.body), got.ContentLength)
+		}
+	}
+}
+
 func TestClaimWaitsAsLongAsRequested(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)

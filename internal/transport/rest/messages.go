@@ -275,7 +275,7 @@ func (s *server) sendMessages(w http.ResponseWriter, frames []*wire.Frame, env e
 	buf.WriteByte(']')
 	buf.WriteString(env.extraFields)
 	buf.WriteString("}\n")
-	return unsent, emit(w, buf.Buffer)
+	return unsent, buf.end(w)
 }
 
 // sendMessage sends the one message of a frame as JSON.
@@ -286,7 +286,7 @@ func (s *server) sendMessage(w http.ResponseWriter, f *wire.Frame) (err error) {
 	if err != nil {
 		return err
 	}
-	return emit(w, buf.Buffer)
+	return buf.end(w)
 }
 
 // addMessage appends a message and a line break to buf if they fit in the response. The first message is always added,
@@ -354,6 +354,14 @@ func (js *jsonStream) flush(part []byte) []byte {
 	js.sent += js.Len()
 	js.err = cmp.Or(js.err, emit(js.to, js.Buffer))
 	return js.AvailableBuffer()
+}
+
+// end sends the rest. A response that has not begun gets a length, because the end of a chunked one is another write, for which the client waits.
+func (js *jsonStream) end(w http.ResponseWriter) error {
+	if js.sent == 0 {
+		w.Header().Set("Content-Length", strconv.Itoa(js.Len()))
+	}
+	return emit(w, js.Buffer)
 }
 
 func emit(w http.ResponseWriter, buf *bytes.Buffer) error {
