@@ -35,7 +35,6 @@ func lean(t *testing.T, w *deployer, p *program, d *deployment) {
 	t.Run("the doctor", func(t *testing.T) {
 		// Emulators ignore this part of the template.
 		s.lifecycle(t, 0)
-		s.resetAlarms(t)
 		if found := p.diagnose(t, 0, "--stack", d.stack); len(found) != 0 {
 			t.Errorf("healthy: %v", found)
 		}
@@ -89,18 +88,6 @@ func (s *resourceEditor) listAlarms(t *testing.T) []cloudwatchtypes.MetricAlarm 
 		t.Fatal(err)
 	}
 	return out.MetricAlarms
-}
-
-// resetAlarms sets the stack's alarms to OK. MiniStack evaluates a new alarm without its dimensions, so an error in a
-// function of another stack can raise it.
-func (s *resourceEditor) resetAlarms(t *testing.T) {
-	t.Helper()
-	alarms := s.listAlarms(t)
-	for i := range alarms {
-		done[*cloudwatch.SetAlarmStateOutput](t)(s.alarms.SetAlarmState(t.Context(), &cloudwatch.SetAlarmStateInput{
-			AlarmName: alarms[i].AlarmName, StateValue: cloudwatchtypes.StateValueOk, StateReason: new("reset by the test"),
-		}))
-	}
 }
 
 func (s *resourceEditor) versioned(t *testing.T) bool {

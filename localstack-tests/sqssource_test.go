@@ -78,7 +78,6 @@ func TestSQSSource(t *testing.T) {
 	s.tick(t) // the doctor expects a recent run of the leader
 	// Emulators ignore this part of the template.
 	s.lifecycle(t, 0)
-	s.resetAlarms(t)
 	if found := newProgram(t, w, d).diagnose(t, 0, "--stack", d.stack); len(found) != 0 {
 		t.Errorf("the doctor reports: %v", found)
 	}
