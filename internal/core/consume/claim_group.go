@@ -303,6 +303,20 @@ func (g *claimGroup) reserve(messages int) reservation {
 	return r
 }
 
+// holdRestOfShares keeps the leaves from using what is left of the first record's share, if that has had no room for all of its messages.
+// A scan may charge a whole batch for one message, so the leaves could otherwise get most of a response.
+func (g *claimGroup) holdRestOfShares() reservation {
+	r := reservation{members: make([]cursors.Budget, len(g.members))}
+	for i, c := range g.members {
+		if !g.fifo() {
+			r.members[i].BytesLeft = min(c.restOfShare, max(0, c.BytesLeft))
+			c.BytesLeft -= r.members[i].BytesLeft
+		}
+		c.restOfShare = 0
+	}
+	return r
+}
+
 func (g *claimGroup) unreserve(r reservation) {
 	g.MessagesLeft += r.messages
 	for i, held := range r.members {

@@ -149,6 +149,7 @@ func (g *claimGroup) claimShareOfFirstRecord(ctx context.Context, turn *segmentT
 // use the capacity that was reserved for it, or if a FIFO claim has just moved groups to leaves. done means that the
 // segment needs no further scan.
 func (g *claimGroup) returnToLeaves(ctx context.Context, turn *segmentTurn, leavesHaveMore bool) (done bool, err error) {
+	defer g.unreserve(g.holdRestOfShares())
 	won := g.wrote && g.s.Cursors.WaitsForActiveKeys(g.sub) || turn.outgrown && !g.sub.TracksKeys() // see splitsAfterClaim
 	if won {
 		g.s.Cursors.ChainStragglers(ctx, g.sub, turn.distributed.DistributedKeys, 1)

@@ -126,6 +126,8 @@ type claimPass struct {
 	signaled, waited bool
 	// ends are the segments in which the pass found no new messages. They are recorded only for a handoff.
 	ends []segmentEnd
+	// restOfShare is the bytes of a first record's share that were too few for its next message. holdRestOfShares clears it.
+	restOfShare int64
 	// claimsOnlyAppended is set if the pass's claims share a transaction with the append of all their messages.
 	claimsOnlyAppended bool
 
@@ -173,6 +175,9 @@ func (c *claimPass) accept(p *plan) {
 	c.claims = append(c.claims, p.claims...)
 	if len(p.claims) > 0 {
 		c.advanceTurns()
+		if p.outOfBytes && p.cur.Leaf == "" {
+			c.restOfShare = max(0, c.BytesLeft)
+		}
 	}
 	for _, expired := range p.update.Drop {
 		if c.takenOver == nil {

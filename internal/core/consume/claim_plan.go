@@ -52,6 +52,8 @@ type plan struct {
 	skipsUnreached bool
 	// scanTruncated is set if the scan stopped at one of its limits, so that another scan may find more.
 	scanTruncated bool
+	// outOfBytes is set if the scan stopped because the next message exceeded the bytes that were left.
+	outOfBytes bool
 }
 
 func newPlan(s *Service, m *catalog.Map, sub *record.Subscription, a *recordAttempt, cur *record.Cursor, b cursors.Budget) *plan {
@@ -320,7 +322,7 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 	sc.FinishPassed(&p.update, p.cur)
 	p.nextDue = queue.Earlier(p.nextDue, sc.NextDrop)
 	p.update.AddRetries = cursors.MergeRetries(p.update.AddRetries)
-	p.Budget, p.atInFlightLimit = sc.Budget, sc.AtInFlightLimit
+	p.Budget, p.atInFlightLimit, p.outOfBytes = sc.Budget, sc.AtInFlightLimit, sc.Filled && sc.MessagesLeft > 0
 	p.worked = sc.CachedNewKeys // the next scan need not read them again
 	// The next scan can fill the response with the messages of a flood that this one has deferred.
 	p.scanTruncated = sc.Truncated() || len(p.floods) > 0 && p.update.To > p.floods[0].Lo
