@@ -63,7 +63,8 @@ func (t *Transaction) Attempts(ctx context.Context) (_ map[queue.Offset]uint32, 
 		cur = recent[*record.Cursor](s.RecordCache, t.Record)
 	}
 	if !t.hasClaimsIn(cur) {
-		if cur, err = s.Cursors.ReadWithRetry(ctx, t.Record); cur == nil {
+		cur, err = s.Cursors.ReadWithRetry(ctx, t.Record)
+		if cur == nil {
 			return nil, err
 		}
 	}
