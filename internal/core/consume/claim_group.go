@@ -303,7 +303,7 @@ func (g *claimGroup) reserve(messages int) reservation {
 	return r
 }
 
-// holdRestOfShares keeps the leaves from using what is left of the first record's share, if that has had no room for all of its messages.
+// holdRestOfShares reserves each member's restOfShare, so that the leaves cannot use those bytes.
 // A scan may charge a whole batch for one message, so the leaves could otherwise get most of a response.
 func (g *claimGroup) holdRestOfShares() reservation {
 	r := reservation{members: make([]cursors.Budget, len(g.members))}

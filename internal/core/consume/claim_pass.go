@@ -126,7 +126,7 @@ type claimPass struct {
 	signaled, waited bool
 	// ends are the segments in which the pass found no new messages. They are recorded only for a handoff.
 	ends []segmentEnd
-	// restOfShare is the bytes of a first record's share that were too few for its next message. holdRestOfShares clears it.
+	// restOfShare is the unused bytes of the first record's share, if its next message did not fit. holdRestOfShares clears it.
 	restOfShare int64
 	// claimsOnlyAppended is set if the pass's claims share a transaction with the append of all their messages.
 	claimsOnlyAppended bool

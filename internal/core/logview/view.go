@@ -117,7 +117,7 @@ func (v *View) LoadHead(ctx context.Context) error {
 	return nil
 }
 
-// UseRecentHead saves a view without a head the read of it, if a recent one has the message at last. The view must not be asked for later ones.
+// UseRecentHead uses a cached head instead of reading one, if it includes the offset last. The caller must not ask for later offsets.
 func (v *View) UseRecentHead(last queue.Offset) {
 	if v.Head != nil || v.s.RecentHead == nil {
 		return

@@ -41,8 +41,8 @@ type watch struct {
 	watcher *watcher
 	jobs    []watchedJob
 	since   time.Time
-	// last makes the next scan end the watch, whatever it finds. pendingIn is set once a scan has found all jobs pending, to the
-	// subscription's round at that scan, and round to that at the latest scan. Service.mu guards them.
+	// last makes the next scan end the watch, whatever it finds. round is the subscription's round at the latest scan.
+	// pendingIn is its round at the latest scan that found all jobs pending, or empty. Service.mu guards all three.
 	last             bool
 	pendingIn, round queue.SubscriptionID
 
