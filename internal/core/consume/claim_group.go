@@ -305,12 +305,14 @@ func (g *claimGroup) reserve(messages int) reservation {
 
 // holdRestOfShares reserves each member's restOfShare, so that the leaves cannot use those bytes.
 // A scan may charge a whole batch for one message, so the leaves could otherwise get most of a response.
-func (g *claimGroup) holdRestOfShares() reservation {
-	r := reservation{members: make([]cursors.Budget, len(g.members))}
+func (g *claimGroup) holdRestOfShares() (r reservation) {
 	for i, c := range g.members {
-		if !g.fifo() {
-			r.members[i].BytesLeft = min(c.restOfShare, max(0, c.BytesLeft))
-			c.BytesLeft -= r.members[i].BytesLeft
+		if held := min(c.restOfShare, c.BytesLeft); held > 0 && !g.fifo() {
+			if r.members == nil {
+				r.members = make([]cursors.Budget, len(g.members))
+			}
+			r.members[i].BytesLeft = held
+			c.BytesLeft -= held
 		}
 		c.restOfShare = 0
 	}

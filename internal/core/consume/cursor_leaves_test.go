@@ -261,3 +261,33 @@ func TestCountOfLeavesResumesAfterADeadline(t *testing.T) {
 	}
 	consumetest.WantOffsets(t, "after the count", f.Claim("a", 10), consumetest.Span(inFlight, inFlight+3)...)
 }
+
+// The retries in the leaves are small enough for the bytes that the first record's next message leaves unused.
+func TestLeavesKeepToTheirHalfOfTheBytes(t *testing.T) {
+	const retries, small, large = 20, 5, 30
+	f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) { d.MaxCursorBytes = 30 }})
+	m := f.CreateTopic("a", 1, nil)
+	add := func(n, size int) {
+		for range n {
+			f.Add(m.Open[0], false, consumetest.Bodies(strings.Repeat("x", size))...)
+		}
+	}
+	var held []consumetest.Received
+	for range retries + 5 { // the last claims stay in flight, and push the others out of the first record
+		add(1, small)
+		held = append(held, f.Claim("a", 1)...)
+	}
+	if end := f.Cursor(m, m.Open[0]).Leaves.End; end < retries {
+		t.Fatalf("the leaves end at %d, want at least %d", end, retries)
+	}
+	f.Release("a", held[:retries], consume.ReleaseOptions{HasDelay: true})
+	add(50, large)
+
+	bySize := make(map[int]int)
+	for _, msg := range f.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 100, MaxBytes: 100}) {
+		bySize[len(msg.Body)]++
+	}
+	if bySize[small] != 10 || bySize[large] != 1 {
+		t.Errorf("got %d retries and %d new messages, want 10 and 1", bySize[small], bySize[large])
+	}
+}
