@@ -55,14 +55,16 @@ func (indexer) Supply(ctx context.Context, t *Transaction) error {
 const maxIndexedOps = meta.MaxTransactOps - 10
 
 // Attempts returns the number of the delivery of each message. It reads the cursor record, unless the update was planned from that
-// or the cache has the claims, whose numbers never change. A claim that the record lacks has no number, and fails the update.
+// or the cache has the claim, whose number never changes. A claim that the record lacks has no number, and fails the update.
 func (t *Transaction) Attempts(ctx context.Context) (_ map[queue.Offset]uint32, err error) {
 	cur, planned := t.attempt.Read, t.attempt.planned
 	s := planned[0].set.s
-	if !t.hasClaimsIn(cur) {
+	// The first claim stands for all: an update of several is planned from a record that holds each of them.
+	lacksClaim := func(cur *record.Cursor) bool { return cur == nil || cur.Claims[planned[0].Claim].Attempt == 0 }
+	if lacksClaim(cur) {
 		cur = recent[*record.Cursor](s.RecordCache, t.Record)
 	}
-	if !t.hasClaimsIn(cur) {
+	if lacksClaim(cur) {
 		cur, err = s.Cursors.ReadWithRetry(ctx, t.Record)
 		if cur == nil {
 			return nil, err
@@ -77,15 +79,6 @@ func (t *Transaction) Attempts(ctx context.Context) (_ map[queue.Offset]uint32, 
 		}
 	}
 	return attempts, nil
-}
-
-func (t *Transaction) hasClaimsIn(cur *record.Cursor) bool {
-	for i := range t.attempt.planned {
-		if cur == nil || cur.Claims[t.attempt.planned[i].Claim].Attempt == 0 {
-			return false
-		}
-	}
-	return true
 }
 
 // ackInHalves repeats the ack of the receipts whose jobs were too scattered for one transaction, and replaces their errors.

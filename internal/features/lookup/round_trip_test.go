@@ -86,22 +86,29 @@ func TestHandedOffJobCanBeCancelled(t *testing.T) {
 	})
 }
 
+// The acking process has cached the cursor and the head with only the first job.
 func TestAckLooksPastCachedRecordsThatLackItsJobs(t *testing.T) {
-	runOnServer(t, func(f *fixture) {
-		ids := f.send(produce.Message{Key: []byte("here")})
-		jobs := f.claim(1)
-		server := f.Process
-		f.Process = f.NewProcess()
-		ids = append(ids, f.send(produce.Message{Key: []byte("elsewhere")})...)
-		jobs = append(jobs, f.claim(1)...)
-		f.Process = server
-		f.ack(jobs...)
-		for i, key := range []string{"here", "elsewhere"} {
-			if out := f.get(ids[i]); out.Key != key || out.Attempts != 1 {
-				f.t.Errorf("got the key %q and attempt %d, want %q and 1", out.Key, out.Attempts, key)
-			}
-		}
-	})
+	for name, first := range map[string]int{"with a cached claim": 0, "alone": 1} {
+		t.Run(name, func(t *testing.T) {
+			runOnServer(t, func(f *fixture) {
+				keys := []string{"here", "elsewhere"}
+				ids := f.send(produce.Message{Key: []byte(keys[0])})
+				jobs := f.claim(1)
+				server := f.Process
+				f.Process = f.NewProcess()
+				ids = append(ids, f.send(produce.Message{Key: []byte(keys[1])})...)
+				f.release(consume.ReleaseOptions{HasDelay: true}, f.claim(1)...)
+				jobs = append(jobs, f.claim(1)...)
+				f.Process = server
+				f.ack(jobs[first:]...)
+				for i := first; i < len(jobs); i++ {
+					if out := f.get(ids[i]); out.Key != keys[i] || int(out.Attempts) != i+1 {
+						f.t.Errorf("got the key %q and attempt %d, want %q and %d", out.Key, out.Attempts, keys[i], i+1)
+					}
+				}
+			})
+		})
+	}
 }
 
 // The waiting process still has the round from before the seek in its cache.
