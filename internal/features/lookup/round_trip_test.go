@@ -111,6 +111,20 @@ func TestAckLooksPastCachedRecordsThatLackItsJobs(t *testing.T) {
 	}
 }
 
+// The job has no record, so the wait must read the subscription again. What it has read of the index remains valid.
+func TestStoreCallsOfAWaitThatEndsWithoutARecord(t *testing.T) {
+	const want = "check job index 1, get all 1, get all head 2, get cursor 1, get head 1, get name 1, query topic 1, settle 1, transact 1"
+	runWith(t, system.Deps{Profile: system.PostgreSQL()}, func(f *fixture) {
+		id := f.send(numbered(1, nil)...)[0]
+		job := f.claim(1)[0]
+		f.WantOps("the ack and the wait", want, func() {
+			if out, _ := f.waitWhile(id, func() { f.Ack(f.jobs, worker, job.Receipt) }); out.State != wire.JobFinished {
+				f.t.Errorf("got %q", describe(out))
+			}
+		})
+	})
+}
+
 // The waiting process still has the round from before the seek in its cache.
 func TestWaitAfterASeekElsewhereGetsTheNewResult(t *testing.T) {
 	runOnServer(t, func(f *fixture) {

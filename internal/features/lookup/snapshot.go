@@ -2,6 +2,7 @@ package lookup
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -54,12 +55,18 @@ func (q *query) newIndexRead() *indexRead {
 	return read
 }
 
-// prefetch reads the records of several jobs together. Neighbours have most of their keys in common.
+// prefetch reads the records of several jobs together. Neighbours have most of their keys in common. It keeps records that are
+// prefetched already, unless a change of the subscription has changed their keys.
 func (r *request) prefetch(ctx context.Context, jobs []*query) error {
 	var keys []meta.Key
+	var reads []*indexRead
 	for _, q := range jobs {
-		q.prefetched = q.newIndexRead()
-		keys = append(keys, q.prefetched.keys...)
+		read := q.newIndexRead()
+		if old := q.prefetched; old == nil || old.items == nil || !slices.Equal(old.keys, read.keys) {
+			q.prefetched = read
+			reads = append(reads, read)
+			keys = append(keys, read.keys...)
+		}
 	}
 	items, err := meta.GetDistinct(ctx, r.Meta, keys)
 	if queue.Is(err, queue.KindCorrupt) { // each job then reads its own records, so that the damage fails only those that need them
@@ -68,10 +75,10 @@ func (r *request) prefetch(ctx context.Context, jobs []*query) error {
 	if err != nil {
 		return err
 	}
-	for _, q := range jobs {
-		q.prefetched.items = make([]meta.Item, len(q.prefetched.keys))
-		for i, key := range q.prefetched.keys {
-			q.prefetched.items[i] = items[key]
+	for _, read := range reads {
+		read.items = make([]meta.Item, len(read.keys))
+		for i, key := range read.keys {
+			read.items[i] = items[key]
 		}
 	}
 	return nil
