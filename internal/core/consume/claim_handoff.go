@@ -34,6 +34,8 @@ const (
 	// also too small to be a flood, so a fair subscription does not look at its keys.
 	minHandoffIdle     = 100 * time.Microsecond
 	maxHandoffMessages = cursors.MinFlood / 2
+	// handoffPlanTimeout limits how long an append waits for reads that only the poll needs, such as those of its result topic.
+	handoffPlanTimeout = 100 * time.Millisecond
 )
 
 // segmentEnd is a segment in which a pass found that its cursor had reached the head.
@@ -261,8 +263,10 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 	if op.Next != nil && *op.Next != end.head.Next {
 		return nil // the handoff would replace the producer's own condition
 	}
+	ctx, cancel := context.WithTimeout(poll.ctx, handoffPlanTimeout)
+	defer cancel()
 	// The subscription may have been changed, or paused by another process, while the poll slept.
-	m, sub, err := s.Views.OpenToConsume(poll.ctx, last.req.topic, last.req.subscription)
+	m, sub, err := s.Views.OpenToConsume(ctx, last.req.topic, last.req.subscription)
 	if err != nil || sub.ID != last.sub.ID || sub.TracksKeys() != last.sub.TracksKeys() {
 		return nil
 	}
@@ -270,7 +274,7 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 	if due, _ := cursors.DueEntries(sub, end.cur, pass.now); len(due) > 0 || !pass.acceptsHandoff() {
 		return nil
 	}
-	if mayDeliver := pass.checkResultTopic(poll.ctx); !mayDeliver { // that topic may have filled up meanwhile
+	if mayDeliver := pass.checkResultTopic(ctx); !mayDeliver { // that topic may have filled up meanwhile
 		return nil
 	}
 	bytesLeft := pass.BytesLeft
@@ -283,7 +287,7 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 
 	turn := &segmentTurn{seg: end.seg, first: end.cur, view: s.Views.NewView(m, end.seg, pass.now).ForSubscription(sub)}
 	turn.view.AssumeAppend(end.head, op.Refs)
-	p, err := pass.plan(poll.ctx, turn.attemptOnFirstRecord(), end.cur, pass.Budget)
+	p, err := pass.plan(ctx, turn.attemptOnFirstRecord(), end.cur, pass.Budget)
 	if err != nil || len(p.claims) == 0 || len(p.update.Done) > 0 {
 		return nil
 	}

@@ -1,6 +1,8 @@
 package lookup_test
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,7 +12,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 // runOnServer runs a test on a job queue, in a process that caches its writes as one on PostgreSQL does, and has finished one job.
@@ -69,6 +73,39 @@ func TestNoJobIsHandedOffOnceItsResultTopicIsUnusable(t *testing.T) {
 		f.send(numbered(1, nil)...)
 		if got := <-poll; len(got.Deliveries) > 0 || !got.Paused {
 			f.t.Errorf("the long poll has returned %+v", got)
+		}
+	})
+}
+
+// The result topic has a backlog limit, whose last measurement is too old for the handoff. The first read of a new one never returns.
+func TestSendDoesNotWaitLongForTheResultTopic(t *testing.T) {
+	runWith(t, system.Deps{Profile: system.Embedded()}, func(f *fixture) {
+		f.jobs, f.results = "other", "limited"
+		f.CreateTopic(f.jobs, topics.Config{})
+		f.CreateTopic(f.results, topics.Config{MaxBacklogBytes: 1 << 20})
+		f.Subscribe(f.jobs, worker, f.workerConfig())
+		var hang atomic.Bool
+		hangOnce := func(ctx context.Context) {
+			if hangs := hang.Swap(false); hangs {
+				<-ctx.Done()
+			}
+		}
+		f.Restart(testsys.WithFaults(fault.NewPlan(fault.Options{Before: hangOnce}, fault.Rule{Fault: fault.Delay})))
+		f.Hub.SetReliable(true)
+		f.send(numbered(1, nil)...)
+		f.work(1)
+		poll := f.startPoll()
+		time.Sleep(2 * time.Second)
+		for _, topic := range []string{f.jobs, f.results} { // so that only the measurement reads
+			_, err := f.Catalog.Reload(f.t.Context(), topic)
+			f.Must(err)
+		}
+
+		hang.Store(true)
+		began := time.Now()
+		f.send(numbered(1, nil)...)
+		if got, took := <-poll, time.Since(began); len(got.Deliveries) != 1 || took != 100*time.Millisecond {
+			f.t.Errorf("got %d deliveries after %v, want 1 after 100ms", len(got.Deliveries), took)
 		}
 	})
 }
