@@ -34,7 +34,7 @@ func (r *RecordInput) Register(fs *pflag.FlagSet) {
 }
 
 // Read passes each record of a file, an S3 object or standard input ("-") to sender. It reports the records that cannot be
-// read or that sender rejects, and then fails.
+// read or that sender rejects, and then fails. sender must be synchronous, as load.Options.Synchronous describes.
 func (r *RecordInput) Read(ctx context.Context, env *app.Env, s *app.Connection, path string, sender load.Sender) error {
 	f := r.flags
 	if f.format == "" && !r.set.Changed("delimiter") && input.FormatOfName(path) != "" {
@@ -57,6 +57,7 @@ func (r *RecordInput) Read(ctx context.Context, env *app.Env, s *app.Connection,
 		return err
 	}
 	j.prepareRecords()
+	j.load.Synchronous = true
 	_, err = load.Run(ctx, src, sender, j.load, &j.counts)
 	j.report.End()
 	if err != nil {

@@ -2,7 +2,6 @@ package backfill
 
 import (
 	"bufio"
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -12,20 +11,16 @@ import (
 	"hash/maphash"
 	"io"
 	"iter"
-	"os"
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
 const (
-	// memoryBytes is the size up to which a list needs no temporary file.
-	memoryBytes = 16 << 20
-	// backgroundHashBytes is the size from which hashing a job takes much longer than waking another thread for it.
-	backgroundHashBytes = 256 << 10
+	// largeBytes is the size from which hashing or copying a body takes much longer than waking another thread or making a system call.
+	largeBytes = 256 << 10
 	// indexInterval is the number of jobs between two entries of Jobs.index.
 	indexInterval = 1000
 	// maxCompared bounds the memory for counting duplicates that are not skipped.
@@ -44,15 +39,13 @@ type Jobs struct {
 
 	count uint64
 	sum   hash.Hash
-	// hashing adds the last job to sum. Until it is done, that job's bytes in buffer must not be overwritten.
-	hashing sync.WaitGroup
-	// seen has the fingerprint of each job: a hash for each of seeds. With 128 bits and random seeds, distinct jobs do not collide in practice.
-	seen  map[[2]uint64]struct{}
-	seeds [2]maphash.Seed
-	// The encoded jobs are the first fileBytes of file, followed by buffer.
-	file      *os.File
-	fileBytes int64
-	buffer    []byte
+	// seen has the fingerprint of each job: its hash by each of fingerprints. With 128 bits and random seeds, distinct jobs do not collide in practice.
+	seen         map[[2]uint64]struct{}
+	fingerprints [2]maphash.Hash
+	// encoded has the content of each job, followed by its time to live.
+	encoded *spool
+	// fields is the reused buffer of job.content.
+	fields []byte
 	// index has the position of every indexInterval-th job.
 	index     []int64
 	validator *batch.Encoder
@@ -67,14 +60,14 @@ type job struct {
 	batch.Record
 	// deadLetterID, if set, names the dead letter that has the body, which is too large to copy before it is sent.
 	deadLetterID []byte
+	// largeBody replaces Body in a job from Jobs.from, if that is too large to send inline.
+	largeBody *io.SectionReader
 }
 
 // NewJobs returns an empty list. The caller must close it.
 func NewJobs() *Jobs {
 	return &Jobs{
-		sum: sha256.New(), seen: make(map[[2]uint64]struct{}), seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()},
-		buffer:    make([]byte, 0, 2*memoryBytes), // growing would copy it several times, and untouched pages cost nothing
-		validator: batch.NewEncoder(batch.Options{}),
+		sum: sha256.New(), seen: make(map[[2]uint64]struct{}), encoded: newSpool(), validator: batch.NewEncoder(batch.Options{}),
 	}
 }
 
@@ -82,16 +75,12 @@ func NewJobs() *Jobs {
 func (j *Jobs) Len() uint64 { return j.count }
 
 // Close deletes the temporary file.
-func (j *Jobs) Close() {
-	if j.file != nil {
-		_ = j.file.Close()
-	}
-}
+func (j *Jobs) Close() { j.encoded.close() }
 
 // InvalidJobError is the error for a message that cannot be a job. The list is still usable.
 type InvalidJobError struct{ error }
 
-// Add appends a job.
+// Add appends a copy of a job.
 func (j *Jobs) Add(m client.Message) error {
 	if m.Delay != nil && *m.Delay > 0 || !m.DeliverAt.IsZero() {
 		return InvalidJobError{errors.New("has a delay or a due time, which the jobs of a backfill cannot have")}
@@ -107,13 +96,21 @@ func (j *Jobs) Add(m client.Message) error {
 	return j.add(&next)
 }
 
-func (j *Jobs) isDuplicate(dedupID, content []byte) bool {
-	identity := dedupID
-	if len(identity) == 0 {
-		identity = content
+// countDuplicate remembers a job, and reports whether it repeats an earlier one.
+func (j *Jobs) countDuplicate(dedupID []byte, identity content) bool {
+	if len(dedupID) > 0 {
+		identity = content{dedupID}
 	}
-	fingerprint := [2]uint64{maphash.Bytes(j.seeds[0], identity), maphash.Bytes(j.seeds[1], identity)}
+	var fingerprint [2]uint64
+	for i := range j.fingerprints {
+		j.fingerprints[i].Reset()
+		identity.hash(&j.fingerprints[i])
+		fingerprint[i] = j.fingerprints[i].Sum64()
+	}
 	_, seen := j.seen[fingerprint]
+	if seen {
+		j.Duplicates++
+	}
 	if j.SkipDuplicates || len(j.seen) < maxCompared {
 		j.seen[fingerprint] = struct{}{}
 	}
@@ -121,15 +118,9 @@ func (j *Jobs) isDuplicate(dedupID, content []byte) bool {
 }
 
 func (j *Jobs) add(next *job) error {
-	j.hashing.Wait()
-	start := len(j.buffer)
-	extended := next.appendContent(j.buffer)
-	content := extended[start:]
-	if j.isDuplicate(next.DedupID, content) {
-		j.Duplicates++
-		if j.SkipDuplicates {
-			return nil
-		}
+	content := next.content(&j.fields)
+	if j.SkipDuplicates && j.countDuplicate(next.DedupID, content) {
+		return nil
 	}
 	j.validator.Reset()
 	withoutBody := next.Record // a large body is uploaded, and so has another limit
@@ -137,46 +128,28 @@ func (j *Jobs) add(next *job) error {
 	if err := j.validator.Add(&withoutBody); err != nil {
 		return InvalidJobError{err}
 	}
+	if len(next.Body) < largeBytes {
+		content.hash(j.sum)
+	} else { // this takes about as long as all that follows
+		var hashing sync.WaitGroup
+		defer hashing.Wait()
+		hashing.Go(func() { content.hash(j.sum) })
+	}
+	if !j.SkipDuplicates {
+		j.countDuplicate(next.DedupID, content)
+	}
 	if j.count%indexInterval == 0 {
-		j.index = append(j.index, j.fileBytes+int64(start))
+		j.index = append(j.index, j.encoded.size())
 	}
 	j.count++
 	j.HasKeys = j.HasKeys || len(next.Key) > 0
-	if len(content) < backgroundHashBytes {
-		j.sum.Write(content)
-	} else { // meanwhile the job is written to the file, and the caller reads the next one
-		j.hashing.Go(func() { j.sum.Write(content) })
-	}
 	// The checksum omits the time to live, which depends on the clock if the input has an expiry time.
-	j.buffer = binary.AppendUvarint(extended, uint64(next.TTL))
-	if len(j.buffer) < memoryBytes {
-		return nil
-	}
-	if err := j.spill(); err != nil {
-		return fmt.Errorf("copy the jobs to the temporary folder (%s): %w", osfile.TempDirVariable, err)
-	}
-	return nil
-}
-
-func (j *Jobs) spill() (err error) {
-	if j.file == nil {
-		if j.file, err = osfile.CreateScratch("spillway-backfill-"); err != nil {
-			return err
-		}
-	}
-	if _, err := j.file.Write(j.buffer); err != nil {
-		return err
-	}
-	j.fileBytes += int64(len(j.buffer))
-	j.buffer = j.buffer[:0]
-	return nil
+	var ttl [binary.MaxVarintLen64]byte
+	return j.encoded.append(content[0], content[1], content[2], binary.AppendUvarint(ttl[:0], uint64(next.TTL)))
 }
 
 // checksum identifies the jobs and their order, however the input has encoded them.
-func (j *Jobs) checksum() string {
-	j.hashing.Wait()
-	return hex.EncodeToString(j.sum.Sum(nil))
-}
+func (j *Jobs) checksum() string { return hex.EncodeToString(j.sum.Sum(nil)) }
 
 // from iterates over the jobs after the first skip. An error ends the iteration.
 func (j *Jobs) from(skip uint64) iter.Seq2[*job, error] {
@@ -185,13 +158,10 @@ func (j *Jobs) from(skip uint64) iter.Seq2[*job, error] {
 			return
 		}
 		start := j.index[skip/indexInterval]
-		var content io.Reader = bytes.NewReader(j.buffer[max(start-j.fileBytes, 0):])
-		if start < j.fileBytes {
-			content = io.MultiReader(io.NewSectionReader(j.file, start, j.fileBytes-start), content)
-		}
-		r := bufio.NewReader(content)
+		section := io.NewSectionReader(j.encoded, start, j.encoded.size()-start)
+		r := bufio.NewReader(section)
 		for n := skip - skip%indexInterval; n < j.count; n++ {
-			next, err := readJob(r)
+			next, err := readJob(r, section)
 			if err != nil {
 				yield(nil, fmt.Errorf("read the temporary copy of the jobs: %w", err))
 				return
@@ -203,24 +173,48 @@ func (j *Jobs) from(skip uint64) iter.Seq2[*job, error] {
 	}
 }
 
-// content returns the fields that the checksum covers. Changing them would keep existing backfills from resuming.
-func (j *job) content() []*[]byte {
+// content is the part of an encoded job that the checksum covers: the bytes before the body, the body, and those after it.
+type content [3][]byte
+
+func (c content) hash(h hash.Hash) {
+	for _, part := range c {
+		h.Write(part)
+	}
+}
+
+// fields returns the fields of the content. Changing them would keep existing backfills from resuming.
+func (j *job) fields() []*[]byte {
 	return []*[]byte{&j.Key, (*[]byte)(&j.Headers), &j.Body, &j.DedupID, &j.deadLetterID}
 }
 
-func (j *job) appendContent(to []byte) []byte {
-	for _, field := range j.content() {
-		to = binary.AppendUvarint(to, uint64(len(*field)))
-		to = append(to, *field...)
+// content puts its length before each field. It overwrites buffer with all but the body, which it does not copy.
+func (j *job) content(buffer *[]byte) content {
+	encoded, bodyAt := (*buffer)[:0], 0
+	for _, field := range j.fields() {
+		encoded = binary.AppendUvarint(encoded, uint64(len(*field)))
+		if field == &j.Body {
+			bodyAt = len(encoded)
+		} else {
+			encoded = append(encoded, *field...)
+		}
 	}
-	return to
+	*buffer = encoded
+	return content{encoded[:bodyAt], j.Body, encoded[bodyAt:]}
 }
 
-func readJob(r *bufio.Reader) (*job, error) {
+// readJob reads from r, which buffers section.
+func readJob(r *bufio.Reader, section *io.SectionReader) (*job, error) {
 	next := new(job)
-	for _, field := range next.content() {
+	for _, field := range next.fields() {
 		size, err := binary.ReadUvarint(r)
-		if err == nil && size > 0 {
+		switch {
+		case err != nil, size == 0:
+		case field == &next.Body && size > maxInlineBytes:
+			var end int64
+			end, err = section.Seek(int64(size)-int64(r.Buffered()), io.SeekCurrent)
+			next.largeBody = io.NewSectionReader(section, end-int64(size), int64(size))
+			r.Reset(section)
+		default:
 			*field = make([]byte, size)
 			_, err = io.ReadFull(r, *field)
 		}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -19,8 +21,8 @@ func TestJobsAreReadFromAnyPositionOfFileAndBuffer(t *testing.T) {
 	for n := range uint64(count) {
 		f.must(jobs.Add(client.Message{Body: body(n), TTL: time.Duration(n) * time.Second}))
 	}
-	if jobs.fileBytes == 0 || len(jobs.buffer) == 0 {
-		t.Fatalf("got %d bytes in the file and %d in memory, want some in both", jobs.fileBytes, len(jobs.buffer))
+	if jobs.encoded.fileBytes == 0 || len(jobs.encoded.buffer) == 0 {
+		t.Fatalf("got %d bytes in the file and %d in memory, want some in both", jobs.encoded.fileBytes, len(jobs.encoded.buffer))
 	}
 	for _, skip := range []uint64{0, 1, indexInterval - 1, indexInterval, 2500, 3001, count} {
 		n := skip
@@ -36,6 +38,49 @@ func TestJobsAreReadFromAnyPositionOfFileAndBuffer(t *testing.T) {
 	}
 }
 
+// TestLargeBodiesStayInTheCopy reuses the input's buffer as a reader of records does, and reads the bodies after all jobs, as uploads may.
+func TestLargeBodiesStayInTheCopy(t *testing.T) {
+	const large = maxInlineBytes + 1
+	for name, sizes := range map[string][]int{
+		"in memory": {1, large, maxInlineBytes, large, large},
+		"in a file": {1, large, memoryBytes - 2*large, large, 0, largeBytes, 5, large},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := &fixture{T: t}
+			jobs, input := f.jobs(), make([]byte, memoryBytes)
+			body := func(n int) []byte {
+				_, _ = rand.NewChaCha8([32]byte{byte(n)}).Read(input[:sizes[n]])
+				return input[:sizes[n]]
+			}
+			for n := range sizes {
+				f.must(jobs.Add(client.Message{Key: []byte{byte(n)}, Body: body(n), DedupID: name[:n+1], TTL: time.Hour}))
+			}
+			if got, want := jobs.encoded.file != nil, name == "in a file"; got != want {
+				t.Errorf("has a file: got %t, want %t", got, want)
+			}
+			var read []*job
+			for next, err := range jobs.from(1) {
+				f.must(err)
+				read = append(read, next)
+			}
+			for n := 1; n < len(sizes); n++ {
+				next := read[n-1]
+				if (next.largeBody != nil) != (sizes[n] > maxInlineBytes) {
+					t.Fatalf("job %d has %d of its %d bytes in memory", n, len(next.Body), sizes[n])
+				}
+				if next.largeBody != nil {
+					var err error
+					next.Body, err = io.ReadAll(next.largeBody)
+					f.must(err)
+				}
+				if !bytes.Equal(next.Body, body(n)) || next.Key[0] != byte(n) || string(next.DedupID) != name[:n+1] || next.TTL != time.Hour {
+					t.Errorf("job %d is wrong", n)
+				}
+			}
+		})
+	}
+}
+
 // TestChecksumIsStable protects the backfills that an earlier version of the program has begun.
 func TestChecksumIsStable(t *testing.T) {
 	jobs := (&fixture{T: t}).jobs(client.Message{
@@ -46,7 +91,7 @@ func TestChecksumIsStable(t *testing.T) {
 	}
 }
 
-// TestChecksumOfLargeJobsIsStable covers hashing in the background, also of a job whose place in the buffer the next one takes.
+// TestChecksumOfLargeJobsIsStable covers hashing in the background, and a skipped duplicate.
 func TestChecksumOfLargeJobsIsStable(t *testing.T) {
 	f := &fixture{T: t}
 	jobs := f.jobs()

@@ -141,7 +141,7 @@ type references struct {
 
 // hasRoomFor reports whether one commit can also take next. It leaves half of a commit's bytes for what the server adds.
 func (r *references) hasRoomFor(next *job, maxJobs int) bool {
-	return len(r.list) < min(maxJobs, queue.MaxCommitRefs) && r.fieldBytes+next.size()-len(next.Body) <= queue.MaxCommitRefBytes/2
+	return len(r.list) < min(maxJobs, queue.MaxCommitRefs) && r.fieldBytes+next.size() <= queue.MaxCommitRefBytes/2
 }
 
 func (r *references) add(next *queuedJob) {
@@ -150,7 +150,7 @@ func (r *references) add(next *queuedJob) {
 		KeyDerived: true, // a job has the key of its input, or none
 	})
 	r.bodyBytes += next.object.Size
-	r.fieldBytes += next.size() - len(next.Body)
+	r.fieldBytes += next.size()
 }
 
 // sendReferences sends the jobs of uploaded, if it has any, and resets it.

@@ -27,6 +27,7 @@ type queuedJob struct {
 	err      error
 }
 
+// size returns the bytes that the job holds in memory.
 func (j *job) size() int { return len(j.Key) + len(j.Headers) + len(j.Body) + len(j.DedupID) }
 
 // uploadAhead iterates over the jobs after the first skip, in order, and yields a large one when its body has been uploaded. Meanwhile it
@@ -58,7 +59,7 @@ func (s *Sender) uploadAhead(ctx context.Context, skip uint64) iter.Seq2[*queued
 			queued := &queuedJob{job: next}
 			ahead = append(ahead, queued)
 			bytes += next.size()
-			if len(next.Body) > maxInlineBytes || len(next.deadLetterID) > 0 {
+			if next.largeBody != nil || len(next.deadLetterID) > 0 {
 				uploads++
 				queued.uploaded = make(chan struct{})
 				running.Go(func() {
@@ -82,8 +83,8 @@ func (s *Sender) uploadAhead(ctx context.Context, skip uint64) iter.Seq2[*queued
 
 func (s *Sender) upload(ctx context.Context, next *job) (client.Object, error) {
 	c, topic := s.backfill.client, s.backfill.Name
-	if len(next.deadLetterID) == 0 {
-		return c.UploadBytes(ctx, topic, next.Body)
+	if next.largeBody != nil {
+		return c.Upload(ctx, topic, next.largeBody, next.largeBody.Size())
 	}
 	id, err := queue.ParseMessageID(string(next.deadLetterID))
 	if err != nil {

@@ -62,15 +62,17 @@ func TestUploadsOverlapAndKeepTheOrder(t *testing.T) {
 	for n := range withHeaders {
 		withHeaders[n].Headers = map[string]string{"long": strings.Repeat(strconv.Itoa(n), 15_000)}
 	}
+	inline := slices.Repeat(largeJobs(1, maxInlineBytes), readAheadBytes/maxInlineBytes)
 	for name, c := range map[string]struct {
 		messages   []client.Message
 		uploads    int32
 		references []int
 	}{
-		"large jobs":            {largeJobs(18, size), maxUploads, []int{16, 2}},
-		"with small ones":       {slices.Insert(largeJobs(5, size), 1, client.Message{Key: []byte("k")}), maxUploads, []int{1, 4}},
-		"with long headers":     {withHeaders, maxUploads, []int{4, 1}},
-		"too large to hold all": {largeJobs(4, readAheadBytes/3+1), 3, []int{2, 2}},
+		"large jobs":           {largeJobs(18, size), maxUploads, []int{16, 2}},
+		"with small ones":      {slices.Insert(largeJobs(5, size), 1, client.Message{Key: []byte("k")}), maxUploads, []int{1, 4}},
+		"with long headers":    {withHeaders, maxUploads, []int{4, 1}},
+		"too large for memory": {largeJobs(4, readAheadBytes/3+1), maxUploads, []int{2, 2}},
+		"too many to hold all": {slices.Insert(largeJobs(3, size), 2, inline...), 2, []int{2, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)

@@ -58,6 +58,8 @@ type Options struct {
 	FailFast bool
 	// Checksum enables the checksum of the bodies that were sent.
 	Checksum bool
+	// Synchronous means that SendFunc reports a message's result before it returns, and keeps neither its key nor its body. They are then not copied.
+	Synchronous bool
 	// Report, if set, is called for each bad record and failed message. It may be called from any goroutine.
 	Report func(line int, err error)
 }
@@ -385,8 +387,11 @@ func (l *run) report(line int, err error) {
 	}
 }
 
-// keep returns a copy of b that remains valid after the reader reuses its buffer.
+// keep returns a copy of b that remains valid after the reader reuses its buffer, if the sender needs one.
 func (l *run) keep(b []byte) []byte {
+	if l.options.Synchronous {
+		return b
+	}
 	if len(b) > slabBytes/4 {
 		return append([]byte(nil), b...)
 	}
