@@ -1,5 +1,5 @@
 // Downloading a body from the object store: in ranges, resumed after failures, and verified.
-import { combineCrc32c, crc32c, formatChecksum } from "./crc32c.js";
+import { combineCrc32c, formatChecksum } from "./crc32c.js";
 import { isRetryable, SpillwayError, toError } from "./errors.js";
 import { origin, throwNoResponse } from "./http.js";
 import { type ApiResponse, platform, type Sink } from "./platform.js";
@@ -12,10 +12,8 @@ import { Condition } from "./waiting.js";
 const RANGE_BYTES = 8 << 20;
 /** How many ranges a stream holds in memory. */
 const READ_AHEAD_RANGES = 4;
-/** A write to a file has a fixed cost that would dominate with the network's small chunks. */
-const WRITE_BYTES = 1 << 20;
-/** The size up to which the network's chunks are gathered before they are processed, and the seconds that they may wait for that. */
-const GATHER_BYTES = 512 << 10;
+/** The size up to which the network's chunks are gathered before they are processed and written, and the seconds that they may wait for that. */
+const GATHER_BYTES = 1 << 20;
 const GATHER_SECONDS = 0.05;
 /** A stream's chunks are copies, because the buffers of its ranges are reused. */
 const STREAM_CHUNK_BYTES = 256 << 10;
@@ -66,7 +64,7 @@ class Download {
     const accept = (chunk: Uint8Array): Uint8Array => {
       signal?.throwIfAborted();
       position += chunk.length;
-      crc = crc32c(chunk, crc);
+      crc = platform.crc32c(chunk, crc);
       if (position === size) this.#verify(crc);
       return chunk;
     };
@@ -90,12 +88,13 @@ class Download {
     const remaining = ranges.entries();
     const tasks = new TaskGroup(signal);
     const work = async (taskSignal: AbortSignal): Promise<void> => {
-      const buffer = platform.allocate(Math.min(this.body.size, WRITE_BYTES));
-      const read = { isParallel: ranges.length > 1, signal: taskSignal, buffer: platform.allocate(Math.min(this.body.size, GATHER_BYTES)) };
+      const size = Math.min(this.body.size, GATHER_BYTES);
+      const buffer = platform.allocate(size);
+      const read = { isParallel: ranges.length > 1, signal: taskSignal, buffer: platform.allocate(size) };
       for (const [i, range] of remaining) {
         let position = range.start;
         for await (const chunk of coalesce(this.#read(range, read), buffer)) {
-          crcs[i] = crc32c(chunk, crcs[i]);
+          crcs[i] = platform.crc32c(chunk, crcs[i]);
           await sink(chunk, position);
           position += chunk.length;
         }
@@ -241,10 +240,19 @@ class Download {
   }
 }
 
-/** Copies chunks into `buffer`, and yields it whenever it is full, and the remainder at the end. */
+/**
+ * Copies small chunks into `buffer`, and yields it whenever it is full, and the remainder at the end. A chunk that would fill it is passed on.
+ * A write to a file has a fixed cost that would dominate with the chunks of `fetch`, or those of a slow link.
+ */
 async function* coalesce(chunks: AsyncIterable<Uint8Array>, buffer: Uint8Array): AsyncGenerator<Uint8Array, void> {
   let filled = 0;
   for await (let rest of chunks) {
+    if (rest.length >= buffer.length) {
+      if (filled > 0) yield buffer.subarray(0, filled);
+      filled = 0;
+      yield rest;
+      continue;
+    }
     while (rest.length > 0) {
       const taken = rest.subarray(0, buffer.length - filled);
       buffer.set(taken, filled);

@@ -8,6 +8,7 @@ import { createRequire } from "node:module";
 import { hostname } from "node:os";
 import { text as readText } from "node:stream/consumers";
 import tls from "node:tls";
+import zlib from "node:zlib";
 import { nodeFiles } from "./node-files.js";
 import { gather } from "./node-gather.js";
 import { type Authorities, type Downloaded, type Gathering, type HttpRequest, platform, type PutBody, type Strings } from "./platform.js";
@@ -55,6 +56,7 @@ export function useNodePlatform(entryPoint: string): void {
   };
   platform.files = nodeFiles;
   platform.has32BitBlobs = true;
+  platform.crc32c = (zlib as { crc32c?: typeof platform.crc32c }).crc32c ?? platform.crc32c; // early releases of Node.js 26 lack it
   if (!getFips()) platform.createMd5 = () => createHash("md5"); // FIPS mode forbids it
   platform.readAuthorities = (path) => readFileSync(path, "utf8");
   platform.allocate = (size) => Buffer.alloc(size);

@@ -1,5 +1,6 @@
 // What differs between runtimes. The defaults use only web APIs; node-platform.ts replaces them.
 import { md5 } from "@noble/hashes/legacy.js"; // version 2 is faster, but only an ES module, which Jest cannot load
+import { crc32c } from "./crc32c.js";
 import { canPutWithProgress, putWithProgress } from "./xhr.js";
 
 /** A Buffer in Node.js, and a Uint8Array elsewhere. */
@@ -69,6 +70,7 @@ interface Platform {
   get(url: string, request: HttpRequest, gathering?: Gathering): Promise<Downloaded>;
   /** Returns whether the application has installed a global dispatcher of undici since the SDK was loaded. */
   isDispatcherReplaced?(): boolean;
+  crc32c: typeof crc32c;
   createMd5(): { update(bytes: Uint8Array): unknown; digest(): Uint8Array };
   files?: Files;
   /** Whether the size of a Blob, and the positions in it, are limited to 32 bits. */
@@ -103,6 +105,7 @@ export const platform: Platform = {
     return send(url, { ...init, body: whole } as RequestInit);
   },
   get: async (url, request) => ({ response: await platform.fetch(url, request) }), // a browser sets Accept-Encoding for a range itself
+  crc32c,
   createMd5: () => md5.create(),
   allocate: (size) => new Uint8Array(size) as Bytes,
   fromText: (text) => new TextEncoder().encode(text) as Bytes,

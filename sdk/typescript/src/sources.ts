@@ -1,5 +1,5 @@
 // The kinds of body that can be sent, and how their bytes are read.
-import { crc32c, formatChecksum } from "./crc32c.js";
+import { formatChecksum } from "./crc32c.js";
 import { type Chunks, type OpenedFile, platform, requireFiles } from "./platform.js";
 import { NUMBER, optional, rejectUnknown, STRING, validate } from "./validate.js";
 
@@ -66,7 +66,7 @@ export async function computeChecksums(chunks: AsyncIterable<Uint8Array>, withMd
   let crc = 0;
   for await (const chunk of chunks) {
     signal?.throwIfAborted();
-    crc = crc32c(chunk, crc);
+    crc = platform.crc32c(chunk, crc);
     hash?.update(chunk);
   }
   return { crc, md5: hash && platform.toBase64(hash.digest()) };
