@@ -68,8 +68,9 @@ for (const [name, readBody] of Object.entries(readers)) {
         response.end(body.subarray(100));
       });
     const { client, transfers } = await link(t, () => pause);
-    assert.ok(onePiece.equals(await handle(client, onePiece, readBody)));
-    assert.deepEqual(transfers, [WHOLE]);
+    const sent = threeParts.subarray(0, 3 * MIB);
+    assert.ok(sent.equals(await handle(client, sent, readBody)));
+    assert.deepEqual(transfers, [`GET 0-${sent.length - 1}`]);
   });
 
   test(`${name}: a proxy that ignores ranges still delivers a large body`, async (t) => {
