@@ -42,9 +42,7 @@ type (
 		Count int      `json:"count"`
 		File  string   `json:"file"`
 		// Transfer passes File to the interface as a file. Otherwise the caller reads it into memory first.
-		Transfer bool `json:"transfer"`
-		// Bare makes the TypeScript caller save a result with node:http alone, which is the floor of its SDK.
-		Bare     bool   `json:"bare"`
+		Transfer bool   `json:"transfer"`
 		Reports  int    `json:"reports"`
 		Progress string `json:"progress"`
 	}

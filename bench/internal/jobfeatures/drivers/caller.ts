@@ -1,13 +1,10 @@
 // Performs the requests that ../caller.go describes with the TypeScript SDK.
-import { createWriteStream } from "node:fs";
 import { readFile, stat } from "node:fs/promises";
-import { get, type IncomingMessage } from "node:http";
 import { createInterface } from "node:readline";
-import { pipeline } from "node:stream/promises";
 import { Client, type JobQueue, openFile } from "spillway-mq";
 
 type Op = "submit" | "status" | "cancel" | "result" | "work" | "wait";
-type Request = { op: Op; url: string; queue: string; ids: string[]; count: number; file: string; transfer: boolean; bare: boolean; reports: number; progress: string };
+type Request = { op: Op; url: string; queue: string; ids: string[]; count: number; file: string; transfer: boolean; reports: number; progress: string };
 
 const clients = new Map<string, Client>();
 
@@ -17,17 +14,12 @@ async function inTurn<T>(items: T[], call: (item: T) => Promise<unknown>): Promi
   return values;
 }
 
-async function saveBare(url: string, file: string): Promise<void> {
-  const response = await new Promise<IncomingMessage>((resolve, reject) => get(url, resolve).on("error", reject));
-  await pipeline(response, createWriteStream(file, { highWaterMark: 1 << 20 }));
-}
-
-async function perform(queue: JobQueue, { op, ids, count, file, transfer, bare, reports, progress }: Request): Promise<unknown[]> {
+async function perform(queue: JobQueue, { op, ids, count, file, transfer, reports, progress }: Request): Promise<unknown[]> {
   const readBody = () => (transfer ? openFile(file) : readFile(file));
   const resultSize = async (id: string): Promise<number> => {
     const result = (await queue.job(id).result())!;
     if (!transfer) return (await result.bytes()).length;
-    await (bare ? saveBare(await result.url(), file) : result.save(file));
+    await result.save(file);
     return (await stat(file)).size;
   };
   switch (op) {
