@@ -14,6 +14,7 @@ export async function* gather(stream: IncomingMessage, { buffer, seconds }: Gath
   let end: { error?: Error | null } | undefined;
   let wake: (() => void) | undefined;
   let timer: NodeJS.Timeout | undefined;
+  let split: Buffer | undefined; // the chunk whose rest comes next
   const spent = new SpentChunks(stream);
   const deliver = (): void => {
     clearTimeout(timer);
@@ -25,8 +26,13 @@ export async function* gather(stream: IncomingMessage, { buffer, seconds }: Gath
     const copied = chunk.copy(buffer, filled);
     filled += copied;
     if (filled === buffer.length) deliver();
-    if (copied < chunk.length) stream.unshift(chunk.subarray(copied));
-    else spent.add(chunk);
+    if (copied < chunk.length) {
+      split ??= chunk;
+      stream.unshift(chunk.subarray(copied));
+    } else {
+      spent.add(split ?? chunk);
+      split = undefined;
+    }
   });
   finished(stream, (error) => {
     end = { error };
@@ -59,9 +65,11 @@ class SpentChunks {
     const { socket } = stream;
     if (stream.complete || Object.hasOwn(stream, "push") || (socket.constructor !== Socket && socket.constructor !== TLSSocket)) return;
     this.#socket = socket;
+    const parsed: Buffer[] = [];
     const addParsed = (chunk: Buffer): void => {
+      parsed.push(chunk);
       if (stream.complete) socket.off("data", addParsed); // another request may get the socket
-      else if (stream.readableLength === 0) this.add(chunk); // no unread bytes can refer to it
+      else if (stream.readableLength === 0) for (const each of parsed.splice(0)) this.add(each); // no unread bytes can refer to them
     };
     socket.on("data", addParsed);
   }
@@ -69,7 +77,7 @@ class SpentChunks {
   /** Takes a chunk whose bytes have been copied, unless it shares its memory, or a listener of the application may have kept it. */
   add({ buffer, length }: Buffer): void {
     const isUnobserved = this.#stream.listenerCount("data") === 1 && this.#socket?.listenerCount("data") === 2; // the parser's and this one
-    if (isUnobserved && length === buffer.byteLength) this.#buffers.add(buffer as ArrayBuffer);
+    if (isUnobserved && length > 0 && length === buffer.byteLength) this.#buffers.add(buffer as ArrayBuffer);
   }
 
   /** Must not be called by a listener for data, during which the parser still reads the chunk. */
