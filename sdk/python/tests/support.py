@@ -6,6 +6,7 @@ import json
 import os
 import socket
 import ssl
+import subprocess
 import time
 import unittest
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -18,7 +19,7 @@ from typing import Any
 from unittest.mock import patch
 
 from spillway import AsyncClient, AsyncConsumer, AsyncProducer, Client, Consumer, Message, Producer, aread, read
-from spillway.runtime import Request
+from spillway.http1 import Request
 
 ENDPOINT, TOKEN = os.environ["SPILLWAY_ENDPOINT"], os.environ["SPILLWAY_TOKEN"]
 Reply = tuple[int, dict[str, str], bytes]
@@ -97,6 +98,16 @@ class ProxyHandler(BaseHTTPRequestHandler):
             return response.status, headers, response.read()
 
     do_GET = do_PUT = do_POST = do_PATCH = do_DELETE = forward
+
+
+def self_signed(folder: str) -> ssl.SSLContext:
+    """Returns the context of a server on the loopback address. Its certificate is the file `cert` in the folder."""
+    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert"
+    names = ["-subj", "/CN=test", "-addext", "subjectAltName=IP:127.0.0.1"]
+    subprocess.run(command.split() + names, cwd=folder, check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(f"{folder}/cert", f"{folder}/key")
+    return tls
 
 
 def json_reply(value: object, status: int = 200) -> Reply:
@@ -202,15 +213,14 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
     def record_timeouts(self) -> dict[str, list[float]]:
         """Returns the timeouts of the following requests, by the last element of the path."""
         timeouts: dict[str, list[float]] = {}
-        build = Request.build
+        split_url = Request.split_url
 
         def record(request: Request) -> object:
-            site, built = build(request)
             action = request.url.partition("?")[0].rpartition("/")[2]
-            timeouts.setdefault(action, []).append(built.extensions["timeout"]["read"])
-            return site, built
+            timeouts.setdefault(action, []).append(request.timeout)
+            return split_url(request)
 
-        self.enterContext(patch.object(Request, "build", record))
+        self.enterContext(patch.object(Request, "split_url", record))
         return timeouts
 
     def plain_extensions(self) -> list[Any]:

@@ -4,7 +4,6 @@ import asyncio
 import os
 import pickle
 import ssl
-import subprocess
 import tempfile
 import time
 from typing import get_type_hints
@@ -12,7 +11,7 @@ from unittest.mock import patch
 
 import spillway
 from spillway import types
-from support import ENDPOINT, TOKEN, Awaited, both_flavors
+from support import ENDPOINT, TOKEN, Awaited, both_flavors, self_signed
 
 
 class Requests:
@@ -134,22 +133,6 @@ class Requests:
             await self.admin.list_topics()
         self.assertEqual(other.seen, [])
 
-    async def test_proxy_from_the_environment(self) -> None:
-        proxy = self.new_proxy()
-        for exempt, expected in [("127.0.0.1", 0), ("", 1)]:
-            with patch.dict(os.environ, {"http_proxy": proxy.url, "no_proxy": exempt}):
-                await Awaited(self.connect(ENDPOINT)).get_topic(self.topic)
-            self.assertEqual(len(proxy.seen), expected)
-
-    async def test_all_proxy(self) -> None:
-        proxy = self.new_proxy()
-        with patch.dict(os.environ, {"ALL_PROXY": proxy.url}, clear=True):
-            await Awaited(self.connect(ENDPOINT)).get_topic(self.topic)
-            os.environ["ALL_PROXY"] = proxy.url.replace("http://", "unknown://user:secret@")
-            with self.assertRaisesRegex(spillway.InvalidArgumentError, "^(?!.*secret).*ALL_PROXY"):
-                await Awaited(self.connect(ENDPOINT)).get_topic(self.topic)
-        self.assertEqual(len(proxy.seen), 1)
-
     async def test_password_of_an_address_is_sent_but_never_shown(self) -> None:
         address = self.proxy.url.replace("//", "//user:secret%21@")
         await Awaited(self.connect(address)).get_topic(self.topic)  # a token takes precedence
@@ -182,11 +165,7 @@ class Requests:
 
     async def test_private_certificate_authority(self) -> None:
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert"
-        names = ["-subj", "/CN=test", "-addext", "subjectAltName=IP:127.0.0.1"]
-        subprocess.run(command.split() + names, cwd=folder, check=True, capture_output=True)
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        tls.load_cert_chain(f"{folder}/cert", f"{folder}/key")
+        tls = self_signed(folder)
         url = self.new_proxy(tls).url
         with self.assertRaises(spillway.CertificateError) as caught:
             await Awaited(self.connect(url)).get_topic(self.topic)

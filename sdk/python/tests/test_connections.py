@@ -8,6 +8,7 @@ from unittest.mock import patch
 import httpcore
 
 from spillway import TooLargeError, UnavailableError
+from spillway.connections import Connection
 from spillway.runtime import in_thread
 from spillway.urls import split_url
 from support import Awaited, Flavor, ProxyHandler, both_flavors, json_reply
@@ -27,8 +28,7 @@ class Connections:
     async def test_request_examines_only_the_connection_that_it_reuses(self) -> None:
         await self.burst(5)
         await self.burst(5)
-        kind = httpcore.HTTPConnection if self.threaded else httpcore.AsyncHTTPConnection
-        with patch.object(kind, "has_expired", autospec=True, return_value=False) as has_expired:
+        with patch.object(Connection, "has_expired", autospec=True, return_value=False) as has_expired:
             await self.burst(1)
         self.assertEqual((len(self.proxy.connections), has_expired.call_count), (5, 1))
 

@@ -20,7 +20,7 @@ import httpx
 from google_crc32c import value as crc32c
 
 from spillway import Message, SpillwayError
-from spillway.connections import RECEIVE_BYTES
+from spillway.http1 import DOWNLOAD_READ_BYTES
 from spillway.testing import make_message, run_handler
 from support import ProxyHandler, Reply, both_flavors, flip_bit, json_reply, s3_failure
 
@@ -154,7 +154,7 @@ class Downloading:
         stream = httpcore._backends.sync.SyncStream
         with patch.object(stream, "read", autospec=True, side_effect=stream.read) as read:
             await self.handle(self.stream)
-        self.assertIn(RECEIVE_BYTES, [call.args[1] for call in read.call_args_list])
+        self.assertIn(DOWNLOAD_READ_BYTES, [call.args[1] for call in read.call_args_list])
 
     async def test_wrong_range_is_not_accepted(self) -> None:
         for status, headers in [(200, {}), (206, {"Content-Range": f"bytes 0-249999/{len(BODY)}"}), (206, {})]:

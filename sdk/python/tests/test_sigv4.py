@@ -12,7 +12,8 @@ from unittest.mock import patch
 from botocore.credentials import RefreshableCredentials
 
 from spillway import AsyncClient, Client, Consumer, Credentials, Producer, SigV4, SpillwayError
-from spillway.runtime import Request
+from spillway.base import BaseClient
+from spillway.http1 import Request
 from spillway.urls import split_url
 
 PROXY = os.environ["SPILLWAY_IAM_ENDPOINT"]
@@ -29,8 +30,8 @@ class SigV4Test(unittest.TestCase):
         self.sent: list[str] = []  # for each request, the access key, or else the Authorization header
         environment = {"AWS_ACCESS_KEY_ID": "env", "AWS_SECRET_ACCESS_KEY": "secret/env", "AWS_REGION": "us-east-2"}
         self.enterContext(patch.dict(os.environ, environment | {"AWS_SESSION_TOKEN": "token/env"}, clear=True))
-        build = Request.build
-        self.enterContext(patch.object(Request, "build", lambda request: build(self.to_proxy(request))))
+        exchange = BaseClient._exchange
+        self.enterContext(patch.object(BaseClient, "_exchange", lambda c, request: exchange(c, self.to_proxy(request))))
 
     def to_proxy(self, request: Request) -> Request:
         headers = {name.title(): value for name, value in request.headers.items()}

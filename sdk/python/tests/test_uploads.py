@@ -22,7 +22,9 @@ from google_crc32c import value as crc32c
 from spillway import Client, InvalidArgumentError, SpillwayError
 from spillway.crc32c import format_checksum
 from spillway.errors import new_error
-from spillway.runtime import Request, start_thread
+from spillway.http1 import Request, ResponseReader
+from spillway.network import Stream
+from spillway.runtime import start_thread
 from spillway.transfer_slots import MAX_PARALLEL, TransferSlots
 from spillway.transfers import Transfer
 from support import ENDPOINT, Awaited, ProxyHandler, Reply, api_failure, both_flavors, flip_bit, json_reply, s3_failure
@@ -130,14 +132,16 @@ class Uploading:
         self.assertEqual([step for step in self.steps() if step != "sign"], ["start", "abort"] * 2)
 
     async def test_wait_for_a_response_doubles_after_a_timeout(self) -> None:
-        waits, set_timeout, proceed = [], Request.set_read_timeout, Event()
+        waits, proceed = [], Event()
         self.addCleanup(proceed.set)
 
-        def record(request: Request, seconds: float) -> None:
-            waits.append(seconds)
-            set_timeout(request, 0.01 if len(waits) < 3 else seconds)
+        def record(stream: Stream, request: Request) -> ResponseReader:
+            if request.method == "PUT":
+                waits.append(request.timeout)
+                request.timeout = 0.01 if len(waits) < 3 else request.timeout
+            return ResponseReader(stream, request)
 
-        self.enterContext(patch.object(Request, "set_read_timeout", record))
+        self.enterContext(patch("spillway.http1.ResponseReader", record))
         clock = self.enterContext(patch("spillway.uploads.time"))
         clock.monotonic.side_effect = [0, 7, 0, 7, 0, 1000]  # the start and the end of sending, for each attempt
         silent = iter([True, True])

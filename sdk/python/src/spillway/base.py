@@ -20,7 +20,7 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 
 import httpcore
 
-from .connections import default_tls
+from .aborts import Abort
 from .encoding import encode_request
 from .endpoints import DEPLOYMENT_HEADER, Endpoints
 from .errors import (
@@ -33,7 +33,9 @@ from .errors import (
     new_error,
     response_error,
 )
-from .runtime import REQUEST_TIMEOUT, Abort, Asyncio, Headers, Request, Response, Runtime, Threads
+from .http1 import REQUEST_TIMEOUT, Headers, Request, Response
+from .network import default_tls
+from .runtime import Asyncio, Runtime, Threads
 from .sigv4 import CredentialsError, SigV4, detect
 from .times import to_seconds
 from .transfer_slots import TransferState
@@ -55,7 +57,6 @@ UNSENT_ERRORS = (httpcore.ConnectError, httpcore.ConnectTimeout, httpcore.PoolTi
 TRANSPORT_ERRORS = (
     httpcore.NetworkError,
     httpcore.ProtocolError,
-    httpcore.ProxyError,
     httpcore.TimeoutException,
     httpcore.UnsupportedProtocol,
     ssl.SSLError,
@@ -515,7 +516,7 @@ class BaseClient:
     async def _exchange(self, request: Request) -> Response:
         try:
             return await self._runtime.exchange(request)
-        except httpcore.LocalProtocolError:  # its text quotes the header, which may be a token
+        except httpcore.LocalProtocolError:
             raise new_error("invalid_argument", "a header of the request is not valid in HTTP") from None
         except TRANSPORT_ERRORS as cause:
             raise transport_error(cause, request.url) from cause

@@ -1,168 +1,172 @@
-"""Kept-alive HTTP connections.
-
-They come from httpcore, which logs no URL and follows no redirect, so no secret reaches a log or another host. Its own
-pool is not used: that examines all connections for every request, which makes the cost of concurrent ones quadratic.
-"""
+"""Kept-alive HTTP connections, for threads and for asyncio."""
 
 import socket
 import ssl
 import time
 from collections import deque
-from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
-from typing import Any
-from urllib.request import getproxies, proxy_bypass
+from typing import NamedTuple, Self
 
-import certifi
 import httpcore
 
-from .errors import new_error
-from .urls import DEFAULT_PORTS, Site, split_url
+from .http1 import Headers, Request, Response, exchange
+from .network import SocketOptions, Stream, default_tls, transfer_socket_options
+from .proxies import SOCKS_SCHEMES, open_tunnel, proxy_for, proxy_headers
+from .urls import Site
 
-SocketOptions = list[tuple[int, int, int]]
 KEEP_ALIVE = 20
-UNSENT_BYTES = RECEIVE_BYTES = 256 << 10  # for the sockets of uploads and downloads
-PROXY_SCHEMES = ("http", "https", "socks5", "socks5h")
-INVALID_PROXY = "HTTP_PROXY, HTTPS_PROXY or ALL_PROXY is invalid, or names a SOCKS proxy, which needs httpcore[socks]"
-type Http = httpcore.ConnectionInterface | httpcore.AsyncConnectionInterface
+MAX_CONNECT_TIMEOUT = 10
+TUNNEL_ERRORS = httpcore.ProxyError, httpcore.NetworkError, httpcore.RemoteProtocolError, httpcore.TimeoutException
 
 
-class Connection[H: Http]:
-    """Serves one request at a time."""
+class Route(NamedTuple):
+    """How a site is reached."""
 
-    def __init__(self, http: H) -> None:
-        self.http = http
-        self.socket: socket.socket | None = None
+    site: Site
+    tls: ssl.SSLContext | None
+    proxy: Site | None
+    proxy_tls: ssl.SSLContext | None
+    backend: httpcore.AsyncNetworkBackend
+    socket_options: SocketOptions
+
+    @property
+    def is_forwarded(self) -> bool:
+        """Whether the proxy reads the requests, instead of opening a tunnel."""
+        return self.proxy is not None and self.proxy.scheme not in SOCKS_SCHEMES and not self.tls
+
+
+class Connection:
+    """Serves one request at a time. It connects for the first, and returns to its pool at the end of a `with` block."""
+
+    def __init__(self, pool: Pool, route: Route) -> None:
+        self._pool, self._route = pool, route
+        self._stream: Stream | None = None
+        self._is_reusable = self._is_interrupted = False
         self.idle_since = 0.0
-        self._is_interrupted = False
+        self._headers: Headers = {"Host": route.site.authority, "User-Agent": "spillway-python"}
+        self._target_prefix = ""
+        if route.proxy and route.is_forwarded:
+            self._headers |= proxy_headers(route.proxy)
+            self._target_prefix = str(route.site)
 
-    def trace(self, event: str, info: dict[str, Any]) -> None:
-        """Learns the socket, as the extension `trace` of the first blocking request."""
-        if event.endswith((".connect_tcp.complete", ".start_tls.complete")):
-            self.socket = info["return_value"].get_extra_info("socket")
-            if self._is_interrupted:
-                self.interrupt()
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, error_type: object, *_: object) -> None:
+        for connection in self._pool.give_back(self, is_reusable=self._is_reusable and not error_type):
+            await connection.close()
+
+    async def exchange(self, request: Request, target: str) -> Response:
+        head = request.encode_head(self._target_prefix + target, self._headers)
+        stream = self._stream or await self._connect(min(request.timeout, MAX_CONNECT_TIMEOUT))
+        response, self._is_reusable = await exchange(stream, request, head)
+        return response
+
+    async def _connect(self, timeout: float) -> Stream:
+        site, tls, proxy, proxy_tls, backend, options = self._route
+        stream = self._use(await backend.connect_tcp(*(proxy or site).address, timeout, socket_options=options))
+        if proxy and proxy_tls:
+            stream = self._use(await stream.start_tls(proxy_tls, proxy.host, timeout))
+        if proxy and not self._route.is_forwarded:
+            try:
+                await open_tunnel(stream, proxy, site, timeout)
+            except TUNNEL_ERRORS as error:  # the request has not been sent, so it is safe to repeat
+                reason = str(error) or type(error).__name__
+                raise httpcore.ConnectError(f"the proxy {proxy} has opened no tunnel: {reason}") from error
+        return self._use(await stream.start_tls(tls, site.host, timeout)) if tls else stream
+
+    def _use(self, stream: Stream) -> Stream:
+        self._stream = stream
+        if self._is_interrupted:
+            self.interrupt()
+        return stream
+
+    def has_expired(self) -> bool:
+        """An idle connection has something to read only if the server has closed it."""
+        is_recent = time.monotonic() - self.idle_since <= KEEP_ALIVE
+        return not (is_recent and self._stream and not self._stream.get_extra_info("is_readable"))
 
     def interrupt(self) -> None:
         """Makes the blocking request of another thread fail at once, which closing its socket would not."""
         self._is_interrupted = True
-        if self.socket:
+        if stream := self._stream:
             with suppress(OSError):
                 # The method of an SSLSocket turns TLS off first, so the other thread could write plain text.
-                socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
+                socket.socket.shutdown(stream.get_extra_info("socket"), socket.SHUT_RDWR)
+
+    async def close(self) -> None:
+        if self._stream:
+            await self._stream.aclose()
 
 
-class Pool[H: Http]:
+class Pool:
     """The connections to one site. Threads share it without a lock, because each change is one atomic operation."""
 
-    def __init__(self, connect: Callable[[httpcore.Origin], H], site: Site) -> None:
-        self._connect = connect
-        self._origin = httpcore.Origin(
-            site.scheme.encode(), site.host.encode(), site.port or DEFAULT_PORTS[site.scheme]
-        )
-        self._open: set[Connection[H]] = set()
-        self._idle: deque[Connection[H]] = deque()
-        self._unusable: deque[Connection[H]] = deque()
+    def __init__(self, route: Route) -> None:
+        self._route = route
+        self._open: set[Connection] = set()
+        self._idle: deque[Connection] = deque()
+        self._unusable: deque[Connection] = deque()
 
-    def take(self) -> Connection[H]:
+    def take(self) -> Connection:
         """Prefers the most recently used connection, so that those of a past burst expire."""
         with suppress(IndexError):
-            while (connection := self._idle.pop()).http.has_expired():  # also if the server has closed it
+            while (connection := self._idle.pop()).has_expired():
                 self._unusable.append(connection)
             return connection
-        try:
-            connection = Connection(self._connect(self._origin))
-        except ImportError:
-            raise new_error("invalid_argument", INVALID_PROXY) from None
+        connection = Connection(self, self._route)
         self._open.add(connection)
         return connection
 
-    def give_back(self, connection: Connection[H], *, has_succeeded: bool) -> list[H]:
+    def give_back(self, connection: Connection, *, is_reusable: bool) -> list[Connection]:
         """Returns the connections that the caller must close."""
         connection.idle_since = now = time.monotonic()
         with suppress(IndexError):
             while now - self._idle[0].idle_since > KEEP_ALIVE:
                 self._unusable.append(self._idle.popleft())
-        is_reusable = has_succeeded and connection.http.is_idle() and connection in self._open
-        (self._idle if is_reusable else self._unusable).append(connection)
+        (self._idle if is_reusable and connection in self._open else self._unusable).append(connection)
         unusable = []
         with suppress(IndexError):
             while self._unusable:
                 unusable.append(self._unusable.pop())
         self._open.difference_update(unusable)
-        return [connection.http for connection in unusable]
+        return unusable
 
-    def clear(self) -> list[H]:
+    def clear(self) -> set[Connection]:
         """Returns all connections, including those in use, which the caller must close."""
         connections, self._open = self._open, set()
-        return [connection.http for connection in connections.copy()]
+        return connections.copy()
 
 
-class Pools[H: Http]:
-    """The pools of one process or event loop. `kind` returns a pool of httpcore, which creates the connections."""
+class Pools:
+    """The pools of one process or event loop."""
 
-    def __init__(self, kind: Any, tls: ssl.SSLContext | None, owner: object, *, for_transfers: bool = False) -> None:  # noqa: ANN401
-        self.owner, self._kind, self._tls, self._for_transfers = owner, kind, tls, for_transfers
-        self._by_site: dict[Site, Pool[H]] = {}
+    def __init__(
+        self,
+        backend: httpcore.AsyncNetworkBackend,
+        tls: ssl.SSLContext | None,
+        owner: object,
+        *,
+        for_transfers: bool = False,
+    ) -> None:
+        self.owner, self._backend, self._tls, self._for_transfers = owner, backend, tls, for_transfers
+        self._by_site: dict[Site, Pool] = {}
 
-    def find(self, site: Site) -> Pool[H] | None:
+    def find(self, site: Site) -> Pool | None:
         return self._by_site.get(site)
 
-    def add(self, site: Site) -> Pool[H]:
+    def add(self, site: Site) -> Pool:
         """Creates the pool for a site. It blocks while it loads the system's certificates."""
+        tls, proxy = None, proxy_for(site)
         if site.scheme == "https":
-            self._tls = self._tls or default_tls()
-        factory = self._kind(
-            ssl_context=self._tls,
-            proxy=proxy_for(site),
-            keepalive_expiry=KEEP_ALIVE,
-            socket_options=transfer_socket_options() if self._for_transfers else None,
-        )
-        return self._by_site.setdefault(site, Pool(factory.create_connection, site))
+            tls = self._tls = self._tls or default_tls()
+            tls.set_alpn_protocols(["http/1.1"])  # the application's context may offer HTTP/2
+        proxy_tls = httpcore.default_ssl_context() if proxy and proxy.scheme == "https" else None
+        options = transfer_socket_options() if self._for_transfers else []
+        return self._by_site.setdefault(site, Pool(Route(site, tls, proxy, proxy_tls, self._backend, options)))
 
-    def clear(self) -> list[H]:
-        """Works like `Pool.clear`. Later requests get new pools."""
+    async def close(self) -> None:
+        """Also closes the connections in use. Later requests get new pools."""
         pools, self._by_site = self._by_site, {}
-        return [http for pool in list(pools.values()) for http in pool.clear()]
-
-
-def transfer_socket_options() -> SocketOptions:
-    """Limits the unsent bytes in a socket, where the system can.
-
-    Otherwise a write waits until a third of a buffer of megabytes has drained, and a slow link seems stalled.
-    """
-    try:
-        option = socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES
-        with socket.socket() as probe:
-            probe.setsockopt(*option)
-    except AttributeError, OSError:
-        return []
-    return [option]
-
-
-def enlarge_reads(response: Any) -> None:  # noqa: ANN401
-    """Saves about a sixth of a fast download's time in the interpreter. httpcore reads 64 KiB, and has no option."""
-    with suppress(AttributeError):  # another version of httpcore keeps its own size
-        response.stream._connection.READ_NUM_BYTES = RECEIVE_BYTES
-
-
-def proxy_for(site: Site) -> httpcore.Proxy | None:
-    proxies = {} if proxy_bypass(site.authority) else getproxies()
-    if not (address := proxies.get(site.scheme) or proxies.get("all")):
-        return None
-    with suppress(ValueError, TypeError):  # the error's text may quote the proxy's password
-        proxy, _ = split_url(address if "://" in address else f"http://{address}")
-        if proxy.scheme in PROXY_SCHEMES:
-            auth = proxy.credentials and (proxy.credentials[0].encode(), proxy.credentials[1].encode())
-            return httpcore.Proxy(httpcore.URL(scheme=proxy.scheme, host=proxy.host, port=proxy.port, target="/"), auth)
-    raise new_error("invalid_argument", INVALID_PROXY)
-
-
-def default_tls() -> ssl.SSLContext:
-    """Trusts the system's authorities, or those of certifi if Python finds none, as on macOS and in small images."""
-    context = ssl.create_default_context()
-    folder = ssl.get_default_verify_paths().capath  # OpenSSL loads these certificates only when it needs them
-    if not context.cert_store_stats()["x509"] and not (folder and any(Path(folder).glob("*.0"))):
-        context.load_verify_locations(certifi.where())
-    return context
+        for connection in [connection for pool in list(pools.values()) for connection in pool.clear()]:
+            await connection.close()

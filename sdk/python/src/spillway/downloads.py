@@ -1,7 +1,7 @@
 """Downloading a body in ranges, with a URL that is renewed when it expires."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -14,7 +14,8 @@ from .batch_files import find_body
 from .crc32c import combine, format_checksum
 from .encoding import bytes_of
 from .errors import SpillwayError, api_error, new_error
-from .runtime import Headers, Request, new_lock
+from .http1 import Headers, Request, Sink
+from .runtime import new_lock
 from .transfers import MAX_RENEWALS, SINGLE_REQUEST_BYTES, Piece, Transfer, is_expired
 from .types import Json
 
@@ -210,17 +211,18 @@ def get_range(transfer: Transfer, reference: Json, piece: Piece, write: Write) -
         return
     first, last = reference["offset"] + piece.start + piece.reached, reference["offset"] + piece.end - 1
 
-    def receive(status: int, headers: Headers, chunks: Iterable[bytes]) -> None:
+    def receive(status: int, headers: Headers) -> Sink:
         validate_range(status, headers, first, last)
-        for chunk in chunks:  # a Content-Encoding is the uploader's, so the encoded bytes are the body
-            transfer.raise_if_stopped()
-            missing = piece.size - piece.reached
-            if data := chunk[:missing]:
-                write(piece.start + piece.reached, data)
-                piece.reached += len(data)
-                transfer.record_progress()
-            if len(chunk) > missing:
-                return
+        return accept  # a Content-Encoding is the uploader's, so the encoded bytes are the body
+
+    def accept(chunk: bytes) -> bool:
+        transfer.raise_if_stopped()
+        missing = piece.size - piece.reached
+        if data := chunk[:missing]:
+            write(piece.start + piece.reached, data)
+            piece.reached += len(data)
+            transfer.record_progress()
+        return len(chunk) <= missing
 
     headers = reference.get("headers", {}) | {"Range": f"bytes={first}-{last}", "Accept-Encoding": "identity"}
     try:

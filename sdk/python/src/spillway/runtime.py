@@ -13,28 +13,26 @@ import threading
 import time
 import weakref
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor, wait
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from contextlib import suppress
 from functools import partial
 from threading import TIMEOUT_MAX, Thread
 from typing import Any, NamedTuple, Protocol
 
 import httpcore
 
-from .connections import Pool, Pools, enlarge_reads
-from .joined_writes import JoiningBackend
+from .connections import Pool, Pools
+from .http1 import Request, Response
+from .network import BlockingBackend
 from .spare_threads import run_in_thread
-from .urls import DEFAULT_PORTS, Site, split_url
+from .urls import Site
 
 type Work[T] = Coroutine[Any, Any, T]
 Wait = Callable[[Future[Any], float | None], Awaitable[None]]  # returns when a future is done, or after a timeout
-REQUEST_TIMEOUT = 40
 SMALL_BODY_BYTES = 32 << 10  # such a body is written whole before a proxy can close the connection
 # An event loop could open a connection for each of thousands of calls, so further ones wait. Long polls do not count.
 CONCURRENT_REQUESTS = 100
-Headers = dict[str, str]  # the names in a response are in title case, such as Retry-After
 
 
 def run_blocking[T](work: Work[T]) -> T:
@@ -83,88 +81,6 @@ def call_in_loop(loop: asyncio.AbstractEventLoop, function: Callable[[], object]
         loop.call_soon_threadsafe(function)
 
 
-class AbortedError(Exception):
-    """The Abort of a request was set."""
-
-
-class Abort:
-    """Ends a request whose response is no longer needed. Any thread may call `set`, which takes no lock."""
-
-    def __init__(self) -> None:
-        self._is_set = False
-        self._interrupt: Callable[[], None] | None = None
-
-    def set(self) -> None:
-        self._is_set = True
-        if interrupt := self._interrupt:
-            interrupt()
-
-    def raise_if_set(self) -> None:
-        if self._is_set:
-            raise AbortedError
-
-    @contextmanager
-    def watching(self, interrupt: Callable[[], None]) -> Iterator[None]:
-        """Raises AbortedError even if the block has succeeded, because `interrupt` may yet hit its connection."""
-        self._interrupt = interrupt
-        try:
-            self.raise_if_set()
-            yield
-        except Exception:
-            self.raise_if_set()
-            raise
-        finally:
-            self._interrupt = None
-        self.raise_if_set()
-
-
-@dataclass
-class Request:
-    """Only Threads supports `receive`, and only that for transfers streams an iterator as the body."""
-
-    method: str
-    url: str
-    headers: dict[str, str]
-    body: bytes | Iterator[bytes] | None = None
-    timeout: float = REQUEST_TIMEOUT  # for each read and write
-    receive: Callable[[int, Headers, Iterable[bytes]], None] | None = None
-    """Reads a successful response, from its status, headers and chunks."""
-    is_long_poll: bool = False
-    abort: Abort = field(default_factory=Abort)
-    _timeouts: dict[str, float | None] = field(default_factory=dict, init=False)
-
-    def size(self) -> int:
-        return len(self.body) if isinstance(self.body, bytes) else 0
-
-    def build(self) -> tuple[Site, httpcore.Request]:
-        try:
-            site, target = split_url(self.url)
-        except ValueError:  # its text may quote a secret
-            raise httpcore.UnsupportedProtocol("the URL is invalid") from None
-        if site.scheme not in DEFAULT_PORTS:
-            raise httpcore.UnsupportedProtocol("the URL must begin with http:// or https://")
-        headers = {"Host": site.authority, "User-Agent": "spillway-python"}
-        if self.size() or self.method in ("POST", "PUT", "PATCH"):
-            headers["Content-Length"] = str(self.size())  # with an iterator, `self.headers` has the length
-        headers |= {name.title(): value for name, value in self.headers.items()}
-        target = target if target.startswith("/") else f"/{target}"
-        url = httpcore.URL(scheme=site.scheme, host=site.host, port=site.port, target=target)
-        self._timeouts = {"connect": min(self.timeout, 10), "read": self.timeout, "write": self.timeout}
-        built = httpcore.Request(self.method.upper(), url, content=self.body, extensions={"timeout": self._timeouts})
-        built.headers = [(name.encode(), value.encode()) for name, value in headers.items()]  # h11 validates them
-        return site, built
-
-    def set_read_timeout(self, seconds: float) -> None:
-        """The body's iterator may call this, because httpcore looks the timeout up only after it has sent the body."""
-        self._timeouts["read"] = seconds
-
-
-class Response(NamedTuple):
-    status: int
-    headers: Headers
-    body: bytes
-
-
 class Signal(Protocol):
     """Wakes one waiting coroutine. A `set` while nobody waits ends the next `wait` at once."""
 
@@ -205,10 +121,9 @@ class Runtime(Protocol):
         """Closes the connections. A later request opens new ones."""
 
 
-def close_pools(pools: Pools[httpcore.ConnectionInterface]) -> None:
+def close_pools(pools: Pools) -> None:
     if pools.owner == os.getpid():
-        for http in pools.clear():
-            http.close()
+        run_blocking(pools.close())
 
 
 def new_lock() -> threading.Lock:
@@ -310,28 +225,19 @@ class Threads:
         self._pools = self._new_pools()
         self._local: dict[int, dict[Hashable, Any]] = {}  # by process
 
-    def _new_pools(self) -> Pools[httpcore.ConnectionInterface]:
-        kind = partial(httpcore.ConnectionPool, network_backend=None if self._for_transfers else JoiningBackend())
-        pools = Pools[httpcore.ConnectionInterface](kind, self._tls, os.getpid(), for_transfers=self._for_transfers)
+    def _new_pools(self) -> Pools:
+        pools = Pools(BlockingBackend(), self._tls, os.getpid(), for_transfers=self._for_transfers)
         weakref.finalize(self, close_pools, pools).atexit = False  # closing a Client is optional
         return pools
 
     async def exchange(self, request: Request) -> Response:
         if self._pools.owner != os.getpid():  # a forked process must not use its parent's connections
             self._pools = self._new_pools()
-        site, built = request.build()
+        site, target = request.split_url()
         pool = self._pools.find(site) or self._pools.add(site)
-        connection, has_succeeded = pool.take(), False
-        if not connection.socket:
-            built.extensions["trace"] = connection.trace
-        try:
+        async with pool.take() as connection:
             with request.abort.watching(connection.interrupt):
-                response = read_response(request, connection.http.handle_request(built))
-            has_succeeded = True
-            return response
-        finally:
-            for http in pool.give_back(connection, has_succeeded=has_succeeded):
-                http.close()
+                return await connection.exchange(request, target)
 
     def local(self) -> dict[Hashable, Any]:
         return self._local.setdefault(os.getpid(), {})
@@ -363,27 +269,8 @@ class Threads:
         close_pools(self._pools)
 
 
-def read_response(request: Request, response: httpcore.Response) -> Response:
-    try:
-        if not (request.receive and 200 <= response.status < 300):
-            return Response(response.status, headers_of(response), response.read())
-        enlarge_reads(response)
-        request.receive(response.status, headers_of(response), response.iter_stream())
-        return Response(response.status, headers_of(response), b"")
-    finally:
-        response.close()
-
-
-def headers_of(response: httpcore.Response) -> Headers:
-    headers: Headers = {}
-    for raw_name, raw_value in response.headers:
-        name, value = raw_name.decode().title(), raw_value.decode(errors="replace")
-        headers[name] = f"{headers[name]}, {value}" if name in headers else value
-    return headers
-
-
 class LoopResources(NamedTuple):
-    pools: Pools[httpcore.AsyncConnectionInterface]
+    pools: Pools
     executor: ThreadPoolExecutor  # the application may occupy all threads of the loop's default executor
     slots: defaultdict[Site, asyncio.Semaphore]  # for the requests to each site
     local: dict[Hashable, Any]
@@ -406,7 +293,7 @@ class Asyncio:
             for other in self._by_loop.copy():
                 if other.is_closed():
                     self._by_loop.pop(other, None)
-            pools = Pools[httpcore.AsyncConnectionInterface](httpcore.AsyncConnectionPool, self._tls, loop)
+            pools = Pools(httpcore.AnyIOBackend(), self._tls, loop)
             slots = defaultdict[Site, asyncio.Semaphore](partial(asyncio.Semaphore, CONCURRENT_REQUESTS))
             self._by_loop[loop] = LoopResources(pools, ThreadPoolExecutor(thread_name_prefix="spillway"), slots, {})
         return self._by_loop[loop]
@@ -427,14 +314,14 @@ class Asyncio:
             raise
 
     async def _exchange_in_loop(self, request: Request) -> Response:
-        site, built = request.build()
+        site, target = request.split_url()
         resources = self._resources()
         slots = None if request.is_long_poll else resources.slots[site]
         if slots:
             await acquire_slot(slots, request.timeout)
         try:
             pool = resources.pools.find(site) or await self.offload(partial(resources.pools.add, site))
-            return await exchange_in_pool(pool, built, request.abort)
+            return await exchange_in_pool(pool, request, target)
         finally:
             if slots:
                 slots.release()
@@ -483,8 +370,7 @@ class Asyncio:
 
     async def close(self) -> None:
         await self._threads.close()
-        for http in self._resources().pools.clear():
-            await http.aclose()
+        await self._resources().pools.close()
 
 
 async def acquire_slot(slots: asyncio.Semaphore, timeout: float) -> None:
@@ -495,24 +381,14 @@ async def acquire_slot(slots: asyncio.Semaphore, timeout: float) -> None:
         raise httpcore.PoolTimeout(f"{CONCURRENT_REQUESTS} earlier requests have no response yet") from None
 
 
-async def exchange_in_pool(
-    pool: Pool[httpcore.AsyncConnectionInterface], request: httpcore.Request, abort: Abort
-) -> Response:
+async def exchange_in_pool(pool: Pool, request: Request, target: str) -> Response:
     loop, scope = asyncio.get_running_loop(), asyncio.timeout(None)
 
     def expire() -> None:
         with suppress(RuntimeError):  # the request has ended meanwhile
             scope.reschedule(0)
 
-    connection, has_succeeded = pool.take(), False
-    try:
-        with abort.watching(partial(call_in_loop, loop, expire)):
+    async with pool.take() as connection:
+        with request.abort.watching(partial(call_in_loop, loop, expire)):
             async with scope:
-                response = await connection.http.handle_async_request(request)
-                body = await response.aread()
-                await response.aclose()
-        has_succeeded = True
-        return Response(response.status, headers_of(response), body)
-    finally:
-        for http in pool.give_back(connection, has_succeeded=has_succeeded):
-            await http.aclose()
+                return await connection.exchange(request, target)

@@ -16,7 +16,8 @@ from typing import Any
 
 from .base import BaseClient, Call, ThreadedView, backoff_delays, raise_for_status
 from .errors import SpillwayError, UnavailableError, new_error
-from .runtime import Request, Wait, run_blocking, start_or_call
+from .http1 import Request
+from .runtime import Wait, run_blocking, start_or_call
 from .times import to_seconds, unix_time
 from .transfer_slots import MAX_PARALLEL, Stopped, TransferSlots
 from .types import Json

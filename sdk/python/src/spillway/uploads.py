@@ -17,7 +17,8 @@ import httpcore
 from .base import Call, log
 from .crc32c import combine, format_checksum
 from .errors import SpillwayError, api_error, new_error
-from .runtime import Request, new_lock, run_blocking, start_or_call
+from .http1 import Request
+from .runtime import new_lock, run_blocking, start_or_call
 from .sources import Source
 from .transfers import MAX_RENEWALS, SINGLE_REQUEST_BYTES, Piece, Transfer, is_expired
 from .types import Json
@@ -284,7 +285,7 @@ class Upload:
             is_sent = True
             # The last bytes may still be in socket buffers, where their progress cannot be seen.
             draining = min(time.monotonic() - started, MAX_DRAIN_STALLS * stall_timeout)
-            request.set_read_timeout((stall_timeout + draining) * 2**part.response_timeouts)
+            request.timeout = (stall_timeout + draining) * 2**part.response_timeouts
 
         headers = {name.lower(): value for name, value in target.get("headers", {}).items()}
         headers["content-length"] = str(part.size)

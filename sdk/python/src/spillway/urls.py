@@ -24,6 +24,10 @@ class Site(NamedTuple):
         host = f"[{self.host}]" if ":" in self.host else self.host
         return host if self.port is None else f"{host}:{self.port}"
 
+    @property
+    def address(self) -> tuple[str, int]:
+        return self.host, self.port or DEFAULT_PORTS[self.scheme]
+
     def __repr__(self) -> str:
         """Leaves out the credentials."""
         return f"{self.scheme}://{self.authority}"

@@ -12,9 +12,11 @@ from datetime import timedelta
 from itertools import islice
 from typing import Protocol
 
+from .aborts import Abort, AbortedError
 from .base import MAX_WAIT, MIN_ATTEMPT_TIMEOUT, BaseClient, Call, backoff_delays
 from .errors import SpillwayError, api_error, new_error
-from .runtime import REQUEST_TIMEOUT, Abort, AbortedError, Signal, new_lock
+from .http1 import REQUEST_TIMEOUT
+from .runtime import Signal, new_lock
 from .times import to_seconds
 from .types import Json
 
