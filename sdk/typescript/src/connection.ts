@@ -186,10 +186,10 @@ export class Connection {
     });
     if (FAILOVER_STATUSES.includes(response.status)) failOver();
     if (this.#addresses.length > 1 && response.status !== 421) this.#recordDeployment(address, response);
-    const request = `${method} ${origin(address.url)}${path.split("?")[0]}`;
-    if (!response.ok) throw responseError(response, text, request, this.#hasCredentials(address));
+    const request = (): string => `${method} ${origin(address.url)}${path.split("?")[0]}`;
+    if (!response.ok) throw responseError(response, text, request(), this.#hasCredentials(address));
     const json: (Partial<Results> & { uploads?: Results["results"] }) | undefined = parseObject(text || "{}");
-    if (!json) throw unexpectedResponse(request);
+    if (!json) throw unexpectedResponse(request());
     this.#affinity.learn(address, path, response);
     const { headers } = response;
     this.clockOffset = clockOffset(headers.get("Date"));
@@ -298,7 +298,8 @@ export class Connection {
     let url = address.url + (address.signer ? path.replace(/\?.*/, (query) => query.replaceAll("+", "%20")) : path);
     for (let resends = 0; ; resends++) {
       const usedOffset = this.#signingOffset;
-      const headers = await waitAtMost(timeout, this.#addCredentials(address, method, url, ownHeaders, body));
+      const adding = this.#addCredentials(address, method, url, ownHeaders, body);
+      const headers = await (this.options.sign || address.signer ? waitAtMost(timeout, adding) : adding);
       if (!headers) throw toError({ code: "no_credentials", message: "sign or the credential provider timed out", retryable: true });
       const result = await exchange(url, { method, headers, body, signal, redirect: "manual", ...this.transport }, timeout);
       const { response } = result;

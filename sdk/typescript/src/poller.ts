@@ -65,7 +65,7 @@ export class Poller {
       return { claims: [], hasFailed: true };
     } finally {
       this.#open = undefined;
-      poll.request.abort();
+      poll.request.abort("ended"); // the default reason would take a stack trace
     }
   }
 
