@@ -58,9 +58,10 @@ func TestServersFollowADumpThatIsRestoredUnderThem(t *testing.T) {
 			for _, n := range u.nodes {
 				wait.For(t, "the server to report the loss", func() bool { return strings.Contains(n.logged(), "lost acknowledged messages") })
 			}
+			u.consume("topic", "kept") // new messages go to a new segment, and could overtake it
 			sent := slices.Repeat([]string{"new"}, count)
 			u.send("topic", sent...)
-			u.consume("topic", append([]string{"kept"}, sent...)...)
+			u.consume("topic", sent...)
 			var histories []string
 			for _, n := range u.nodes { // requests go to the servers in turn
 				read, err := u.ReadRecords(t.Context(), "topic", position)
