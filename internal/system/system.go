@@ -315,6 +315,7 @@ func New(d Deps) *System {
 	s.Backlog = backlog.New(backlog.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, Views: views, Cursors: cursors, Mover: mover, Clock: d.Clock,
 		Disk: d.Disk, Finished: s.Consume.Finished, RecordActivity: s.Activity.Touch, FindFloods: s.Consume.FindFloods,
+		RecentCursor: s.Consume.RecentCursor,
 		PendingChanged: func(m *catalog.Map, sub *record.Subscription) {
 			waker.OnChanged(m, sub)
 			s.Overview.TopicChanged(m.ID())

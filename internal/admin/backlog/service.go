@@ -53,6 +53,8 @@ type Deps struct {
 	Finished func(sub *record.Subscription, acknowledged, dead int)
 	// FindFloods is the method of consume.Service.
 	FindFloods func(context.Context, *record.Subscription, *logview.View, *record.Cursor, record.OffsetRange) ([]record.OffsetRange, error)
+	// RecentCursor, unless nil, is the method of consume.Service.
+	RecentCursor func(meta.Key) *record.Cursor
 	// RecordActivity, unless nil, makes the leader visit a topic. It is activity.Index.Touch.
 	RecordActivity func(context.Context, queue.TopicID) error
 	// PendingChanged, unless nil, is called after ChangePending or CancelJob has changed messages of a subscription.

@@ -23,7 +23,8 @@ const (
 )
 
 // Unfinished returns those of the messages that a subscription has yet to finish. One read has the cursors, heads and cancel marks
-// of all of them. Messages that have moved to leaves add a query, and the refs of older ones come from cached pages.
+// of all of them. Messages that have moved to leaves add a query, and the refs of older ones come from cached pages. No read is needed
+// if this process has just finished them all.
 //
 // The reads are no snapshot, so the result may lack an unfinished message, and only MessageStatusIn can tell what has become of it.
 // Errors are those of the stores.
@@ -31,6 +32,9 @@ func (s *Service) Unfinished(ctx context.Context, m *catalog.Map, sub *record.Su
 	bySegment := make(map[queue.SegmentID][]queue.Offset)
 	for _, id := range ids {
 		bySegment[id.Segment] = append(bySegment[id.Segment], id.Offset)
+	}
+	if s.hasJustFinished(sub, bySegment) {
+		return nil, nil
 	}
 	segments, err := m.FindEach(ctx, slices.Sorted(maps.Keys(bySegment)))
 	if err != nil {
@@ -57,6 +61,24 @@ func (s *Service) Unfinished(ctx context.Context, m *catalog.Map, sub *record.Su
 		}
 	}
 	return unfinished, nil
+}
+
+// hasJustFinished reports whether cached cursors show all offsets as finished. Newer ones would too, so only the opposite needs a read.
+func (s *Service) hasJustFinished(sub *record.Subscription, bySegment map[queue.SegmentID][]queue.Offset) bool {
+	if s.RecentCursor == nil {
+		return false
+	}
+	for segment, offsets := range bySegment {
+		cur := s.RecentCursor(record.CursorKey(sub.ID, segment))
+		if cur == nil {
+			return false
+		}
+		open := cursors.UnfinishedIn(cur)
+		if slices.ContainsFunc(offsets, func(off queue.Offset) bool { return off < cur.Leaves.End || off >= cur.Next || covers(open, off) }) {
+			return false
+		}
+	}
+	return true
 }
 
 // cancelMarksKeys returns the keys of the blocks that have the ascending offsets.

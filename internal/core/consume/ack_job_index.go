@@ -62,7 +62,7 @@ func (t *Transaction) Attempts(ctx context.Context) (_ map[queue.Offset]uint32, 
 	// The first claim stands for all: an update of several is planned from a record that holds each of them.
 	lacksClaim := func(cur *record.Cursor) bool { return cur == nil || cur.Claims[planned[0].Claim].Attempt == 0 }
 	if lacksClaim(cur) {
-		cur = recent[*record.Cursor](s.RecordCache, t.Record)
+		cur = s.RecentCursor(t.Record)
 	}
 	if lacksClaim(cur) {
 		cur, err = s.Cursors.ReadWithRetry(ctx, t.Record)

@@ -35,6 +35,11 @@ func recent[R meta.Record](cache RecordCache, key meta.Key) (rec R) {
 	return rec
 }
 
+// RecentCursor returns a cursor record that this process has written or read a moment ago, or nil. It makes no store call.
+func (s *Service) RecentCursor(key meta.Key) *record.Cursor {
+	return recent[*record.Cursor](s.RecordCache, key)
+}
+
 // NoteRemoteWrite says that another process has written to a topic, so that the records cached until now are outdated.
 func (s *Service) NoteRemoteWrite(topic queue.TopicID) { s.cache.remoteWrites.Add(topic, s.Clock()) }
 

@@ -45,7 +45,7 @@ func (f *fixture) startPoll() <-chan consume.Claimed {
 
 // A caller waits for each of these calls in turn.
 func TestStoreCallsOfARoundTrip(t *testing.T) {
-	const ackAndWait = "add jobs 1, append 1, get all head 2, get all job index 1, put job index 2, put payload 1, settle 1, transact 1"
+	const ackAndWait = "add jobs 1, append 1, get all head 1, get all job index 1, put job index 2, put payload 1, settle 1, transact 1"
 	runOnServer(t, func(f *fixture) {
 		poll := f.startPoll()
 		var id string
@@ -63,6 +63,34 @@ func TestStoreCallsOfARoundTrip(t *testing.T) {
 				f.t.Errorf("got %q of attempt %d after %v", describe(out), out.Attempts, late)
 			}
 		})
+	})
+}
+
+func TestLookupFindsTheOffsetOfAResultInTheCachedHead(t *testing.T) {
+	runOnServer(t, func(f *fixture) {
+		f.Restart(func(d *system.Deps) { d.RecordCache, d.Meta = teststore.NewRecordCache(refusingOffsets{f.Meta}) })
+		ids := f.send(numbered(6, nil)...)
+		f.work(3)
+		f.wantResults(ids)
+		f.WantOps("a lookup", "get all job index 1, get name 1, query topic 1", func() { f.want(ids[4], "4") })
+	})
+}
+
+// The first job is running, the second has finished, and the third is queued.
+func TestCachedCursorRaisesNoFalseAlarm(t *testing.T) {
+	runOnServer(t, func(f *fixture) {
+		ids := f.send(numbered(3, nil)...)
+		f.ack(f.claim(2)[1])
+		m, sub, err := f.Catalog.OpenSubscription(f.t.Context(), f.jobs, worker)
+		f.Must(err)
+		for i, want := range []bool{true, false, true} {
+			id, err := queue.ParseMessageID(ids[i])
+			f.Must(err)
+			unfinished, err := f.Backlog.Unfinished(f.t.Context(), m, sub, []queue.MessageID{id})
+			if err != nil || unfinished[id] != want {
+				f.t.Errorf("job %d: got %v and %v, want unfinished: %t", i, unfinished, err, want)
+			}
+		}
 	})
 }
 

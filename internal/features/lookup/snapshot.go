@@ -148,7 +148,7 @@ func (q *query) confirm(ctx context.Context, s *snapshot) error {
 
 // messageOf returns the ID of the message that an entry leads to.
 func (s *Service) messageOf(ctx context.Context, e entry) (_ queue.MessageID, found bool, _ error) {
-	offset, found, err := s.Views.Log.OffsetOf(ctx, e.rec, e.job)
+	offset, found, err := s.Views.OffsetOf(ctx, e.rec, e.job)
 	if !found {
 		return queue.MessageID{}, false, err
 	}
