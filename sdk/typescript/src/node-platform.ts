@@ -56,7 +56,7 @@ export function useNodePlatform(entryPoint: string): void {
   };
   platform.files = nodeFiles;
   platform.has32BitBlobs = true;
-  platform.crc32c = (zlib as { crc32c?: typeof platform.crc32c }).crc32c ?? platform.crc32c; // early releases of Node.js 26 lack it
+  platform.crc32c = (zlib as { crc32c?: typeof platform.crc32c }).crc32c ?? platform.crc32c; // older releases of Node.js lack it
   if (!getFips()) platform.createMd5 = () => createHash("md5"); // FIPS mode forbids it
   platform.readAuthorities = (path) => readFileSync(path, "utf8");
   platform.allocate = (size) => Buffer.alloc(size);
