@@ -46,6 +46,14 @@ const breakAfter = (length: number, isReceived: () => boolean): Intercept => (_r
     response.destroy();
   });
 
+const pauseEarly: Intercept = (_request, response, forward) =>
+  forward(async (upstream) => {
+    const body = await buffer(upstream);
+    response.writeHead(206, upstream.headers).write(body.subarray(0, 100));
+    await setTimeout(150); // longer than a download gathers bytes
+    response.end(body.subarray(100));
+  });
+
 for (const [name, readBody] of Object.entries(readers)) {
   test(`${name}: the ranges of a large body are requested at once, and share one renewal of their URL`, async (t) => {
     const held: (() => void)[] = [];
@@ -60,14 +68,7 @@ for (const [name, readBody] of Object.entries(readers)) {
   });
 
   test(`${name}: a few bytes keep their place before the large chunks that follow a pause`, async (t) => {
-    const pause: Intercept = (_request, response, forward) =>
-      forward(async (upstream) => {
-        const body = await buffer(upstream);
-        response.writeHead(206, upstream.headers).write(body.subarray(0, 100));
-        await setTimeout(150); // longer than a download gathers bytes
-        response.end(body.subarray(100));
-      });
-    const { client, transfers } = await link(t, () => pause);
+    const { client, transfers } = await link(t, () => pauseEarly);
     const sent = threeParts.subarray(0, 3 * MIB);
     assert.ok(sent.equals(await handle(client, sent, readBody)));
     assert.deepEqual(transfers, [`GET 0-${sent.length - 1}`]);
@@ -104,8 +105,8 @@ for (const [name, observe] of Object.entries<(response: IncomingMessage) => unkn
   "listens to the socket": (response) => response.socket.on("data", () => {}),
   "records the response": (response) => (response.push = response.push.bind(response)),
 })) {
+  const onResponse = (event: unknown): unknown => observe((event as { response: IncomingMessage }).response);
   test(`a download frees no chunk if the application ${name}`, async (t) => {
-    const onResponse = (event: unknown): unknown => observe((event as { response: IncomingMessage }).response);
     subscribe("http.client.response.finish", onResponse);
     t.after(() => unsubscribe("http.client.response.finish", onResponse));
     assert.equal(await freedShare(t), 0);
