@@ -11,14 +11,18 @@ import (
 	"hash/maphash"
 	"io"
 	"iter"
+	"math"
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/spool"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
 const (
+	// memoryBytes is the size up to which a list needs no temporary file.
+	memoryBytes = 16 << 20
 	// largeBytes is the size from which hashing or copying a body takes much longer than waking another thread or making a system call.
 	largeBytes = 256 << 10
 	// indexInterval is the number of jobs between two entries of Jobs.index.
@@ -42,8 +46,11 @@ type Jobs struct {
 	// seen has the fingerprint of each job: its hash by each of fingerprints. With 128 bits and random seeds, distinct jobs do not collide in practice.
 	seen         map[[2]uint64]struct{}
 	fingerprints [2]maphash.Hash
-	// encoded has the content of each job, followed by its time to live.
-	encoded *spool
+	// encoded has the content of each job, followed by its time to live. writer joins the small writes to it.
+	encoded *spool.Buffer
+	writer  *bufio.Writer
+	// flush ends the writing. Several senders may call it.
+	flush func() error
 	// fields is the reused buffer of job.content.
 	fields []byte
 	// index has the position of every indexInterval-th job.
@@ -66,8 +73,11 @@ type job struct {
 
 // NewJobs returns an empty list. The caller must close it.
 func NewJobs() *Jobs {
+	encoded := &spool.Buffer{MemoryLimit: memoryBytes, Limit: math.MaxInt64}
+	writer := bufio.NewWriterSize(encoded, largeBytes)
 	return &Jobs{
-		sum: sha256.New(), seen: make(map[[2]uint64]struct{}), encoded: newSpool(), validator: batch.NewEncoder(batch.Options{}),
+		sum: sha256.New(), seen: make(map[[2]uint64]struct{}), validator: batch.NewEncoder(batch.Options{}),
+		encoded: encoded, writer: writer, flush: sync.OnceValue(writer.Flush),
 	}
 }
 
@@ -75,12 +85,12 @@ func NewJobs() *Jobs {
 func (j *Jobs) Len() uint64 { return j.count }
 
 // Close deletes the temporary file.
-func (j *Jobs) Close() { j.encoded.close() }
+func (j *Jobs) Close() { j.encoded.Close() }
 
 // InvalidJobError is the error for a message that cannot be a job. The list is still usable.
 type InvalidJobError struct{ error }
 
-// Add appends a copy of a job.
+// Add appends a copy of a job. It must not be called once the jobs are being sent.
 func (j *Jobs) Add(m client.Message) error {
 	if m.Delay != nil && *m.Delay > 0 || !m.DeliverAt.IsZero() {
 		return InvalidJobError{errors.New("has a delay or a due time, which the jobs of a backfill cannot have")}
@@ -139,13 +149,18 @@ func (j *Jobs) add(next *job) error {
 		j.countDuplicate(next.DedupID, content)
 	}
 	if j.count%indexInterval == 0 {
-		j.index = append(j.index, j.encoded.size())
+		j.index = append(j.index, j.encoded.Content().Size()+int64(j.writer.Buffered()))
 	}
 	j.count++
 	j.HasKeys = j.HasKeys || len(next.Key) > 0
 	// The checksum omits the time to live, which depends on the clock if the input has an expiry time.
 	var ttl [binary.MaxVarintLen64]byte
-	return j.encoded.append(content[0], content[1], content[2], binary.AppendUvarint(ttl[:0], uint64(next.TTL)))
+	for _, part := range [...][]byte{content[0], content[1], content[2], binary.AppendUvarint(ttl[:0], uint64(next.TTL))} {
+		if _, err := j.writer.Write(part); err != nil {
+			return fmt.Errorf("keep the list of jobs: %w", err)
+		}
+	}
+	return nil
 }
 
 // checksum identifies the jobs and their order, however the input has encoded them.
@@ -157,8 +172,12 @@ func (j *Jobs) from(skip uint64) iter.Seq2[*job, error] {
 		if skip >= j.count {
 			return
 		}
-		start := j.index[skip/indexInterval]
-		section := io.NewSectionReader(j.encoded, start, j.encoded.size()-start)
+		if err := j.flush(); err != nil {
+			yield(nil, fmt.Errorf("keep the list of jobs: %w", err))
+			return
+		}
+		all, start := j.encoded.Content(), j.index[skip/indexInterval]
+		section := io.NewSectionReader(all, start, all.Size()-start)
 		r := bufio.NewReader(section)
 		for n := skip - skip%indexInterval; n < j.count; n++ {
 			next, err := readJob(r, section)

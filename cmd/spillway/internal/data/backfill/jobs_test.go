@@ -6,12 +6,19 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"os"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
+
+func hasFile(jobs *Jobs) bool {
+	content, _, _ := jobs.encoded.Content().Outer()
+	_, isFile := content.(*os.File)
+	return isFile
+}
 
 func TestJobsAreReadFromAnyPositionOfFileAndBuffer(t *testing.T) {
 	const count, size = 3500, memoryBytes / 2400
@@ -21,8 +28,8 @@ func TestJobsAreReadFromAnyPositionOfFileAndBuffer(t *testing.T) {
 	for n := range uint64(count) {
 		f.must(jobs.Add(client.Message{Body: body(n), TTL: time.Duration(n) * time.Second}))
 	}
-	if jobs.encoded.fileBytes == 0 || len(jobs.encoded.buffer) == 0 {
-		t.Fatalf("got %d bytes in the file and %d in memory, want some in both", jobs.encoded.fileBytes, len(jobs.encoded.buffer))
+	if !hasFile(jobs) || jobs.writer.Buffered() == 0 {
+		t.Fatalf("got %d bytes written and %d buffered, want a file and a buffer", jobs.encoded.Content().Size(), jobs.writer.Buffered())
 	}
 	for _, skip := range []uint64{0, 1, indexInterval - 1, indexInterval, 2500, 3001, count} {
 		n := skip
@@ -55,7 +62,7 @@ func TestLargeBodiesStayInTheCopy(t *testing.T) {
 			for n := range sizes {
 				f.must(jobs.Add(client.Message{Key: []byte{byte(n)}, Body: body(n), DedupID: name[:n+1], TTL: time.Hour}))
 			}
-			if got, want := jobs.encoded.file != nil, name == "in a file"; got != want {
+			if got, want := hasFile(jobs), name == "in a file"; got != want {
 				t.Errorf("has a file: got %t, want %t", got, want)
 			}
 			var read []*job
