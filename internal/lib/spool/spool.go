@@ -13,6 +13,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
 )
 
+// maxGrownBytes is the size above which a Buffer allocates its whole MemoryLimit. Growing step by step would copy the content several times.
+const maxGrownBytes = 1 << 20
+
 // Buffer is an io.Writer that keeps what is written to it. The caller must close it. It is not safe for concurrent use.
 type Buffer struct {
 	// MemoryLimit is the size above which the content moves to a file. Limit is the size above which writes fail.
@@ -41,6 +44,9 @@ func (b *Buffer) write(p []byte) error {
 	case size > b.Limit:
 		return fmt.Errorf("it is longer than %d bytes", b.Limit)
 	case size <= b.MemoryLimit:
+		if size > maxGrownBytes && size > int64(cap(b.memory)) {
+			b.memory = append(make([]byte, 0, b.MemoryLimit), b.memory...)
+		}
 		b.memory = append(b.memory, p...)
 		return nil
 	}
@@ -55,7 +61,9 @@ func (b *Buffer) writeToFile(p []byte) (err error) {
 		if b.file, err = osfile.CreateScratch("spillway-spool-"); err != nil {
 			return err
 		}
-		p = append(b.memory, p...)
+		if _, err := b.file.Write(b.memory); err != nil {
+			return err
+		}
 		b.memory = nil
 	}
 	_, err = b.file.Write(p)
