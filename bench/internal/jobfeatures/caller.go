@@ -42,7 +42,9 @@ type (
 		Count int      `json:"count"`
 		File  string   `json:"file"`
 		// Transfer passes File to the interface as a file. Otherwise the caller reads it into memory first.
-		Transfer bool   `json:"transfer"`
+		Transfer bool `json:"transfer"`
+		// Bare makes the TypeScript caller save a result with only node:http and a checksum, which is the floor of its SDK.
+		Bare     bool   `json:"bare"`
 		Reports  int    `json:"reports"`
 		Progress string `json:"progress"`
 	}

@@ -25,6 +25,7 @@ type operation struct {
 	// calls is the length of a series. size is that of the body or the result, and backlog the number of jobs in the queue.
 	calls, size, backlog int
 	reports              int
+	bare                 bool
 }
 
 func (o *operation) isTransfer() bool { return o.size >= largeBytes }
@@ -66,11 +67,23 @@ func (b *Benchmark) Calls(ctx context.Context) (string, error) {
 		addRow(o.title, (*samples).cell)
 	}
 	addRow("Its CPU time ÷ the command line's", func(s *samples) string { return ratio(s.cpu, measured[viaCLI].cpu) })
+	floor := operations[len(operations)-1]
+	floor.bare = true
+	measured, err := b.measureOperation(ctx, floor)
+	if err != nil {
+		return "", fmt.Errorf("the floor of downloads: %w", err)
+	}
+	addRow("Its floor: `node:http` piped to a file, with `zlib.crc32c`", func(s *samples) string {
+		if s != measured[viaTypeScript] {
+			return ""
+		}
+		return ratio(s.cpu, measured[viaCLI].cpu)
+	})
 	return doctable.Render(rows), nil
 }
 
 func (b *Benchmark) measureOperation(ctx context.Context, o operation) (map[string]*samples, error) {
-	template := request{Op: o.op, Transfer: o.isTransfer(), Reports: o.reports, Progress: string(text(progressBytes))}
+	template := request{Op: o.op, Transfer: o.isTransfer(), Bare: o.bare, Reports: o.reports, Progress: string(text(progressBytes))}
 	if template.Transfer {
 		o.size = b.scaled(o.size)
 	}

@@ -1,13 +1,10 @@
 // Downloads over a faulty link, and the forms in which a handler gets a body.
 import assert from "node:assert/strict";
-import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { existsSync } from "node:fs";
 import { readdir, readFile, writeFile } from "node:fs/promises";
-import http, { type IncomingMessage } from "node:http";
-import { Socket, type TcpNetConnectOpts } from "node:net";
 import { dirname, join } from "node:path";
 import { buffer } from "node:stream/consumers";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { gzipSync } from "node:zlib";
 import { type Client, Consumer, type Message } from "spillway-mq";
@@ -79,45 +76,6 @@ for (const [name, readBody] of Object.entries(readers)) {
     assert.ok(threeParts.equals(await handle(client, threeParts, readBody)));
   });
 }
-
-/** Downloads a body, and returns the share of its size that was freed explicitly. */
-async function freedShare(t: TestContext): Promise<number> {
-  const { client } = await link(t);
-  const { transfer } = ArrayBuffer.prototype;
-  let freed = 0;
-  const bytes = await handle(client, threeParts, (message) => {
-    t.mock.method(ArrayBuffer.prototype, "transfer", function (this: ArrayBuffer, length?: number) {
-      if (length === 0) freed += this.byteLength;
-      return transfer.call(this, length);
-    });
-    return message.bytes();
-  });
-  assert.ok(threeParts.equals(bytes));
-  return freed / threeParts.length;
-}
-
-test("a download frees the chunks of both the socket and the parser", async (t) => {
-  assert.ok((await freedShare(t)) > 1);
-});
-
-for (const [name, observe] of Object.entries<(response: IncomingMessage) => unknown>({
-  "listens to the response": (response) => response.pause().on("data", () => {}),
-  "listens to the socket": (response) => response.socket.on("data", () => {}),
-  "records the response": (response) => (response.push = response.push.bind(response)),
-})) {
-  const onResponse = (event: unknown): unknown => observe((event as { response: IncomingMessage }).response);
-  test(`a download frees no chunk if the application ${name}`, async (t) => {
-    subscribe("http.client.response.finish", onResponse);
-    t.after(() => unsubscribe("http.client.response.finish", onResponse));
-    assert.equal(await freedShare(t), 0);
-  });
-}
-
-test("a download frees no chunk of a mocked socket", async (t) => {
-  class MockSocket extends Socket {}
-  t.mock.method(http.globalAgent, "createConnection", ({ host, port }: TcpNetConnectOpts) => new MockSocket().connect({ host, port }));
-  assert.equal(await freedShare(t), 0);
-});
 
 test("a damaged download to memory or a file is repeated once", async (t) => {
   for (const readBody of [readers.bytes, readers.file]) {

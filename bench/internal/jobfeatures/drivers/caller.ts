@@ -1,11 +1,16 @@
 // Performs the requests that ../caller.go describes with the TypeScript SDK.
+import { createWriteStream } from "node:fs";
 import { readFile, stat } from "node:fs/promises";
+import { get, type IncomingMessage } from "node:http";
 import { createInterface } from "node:readline";
+import { pipeline } from "node:stream/promises";
+import zlib from "node:zlib";
 import { Client, type JobQueue, openFile } from "spillway-mq";
 
 type Op = "submit" | "status" | "cancel" | "result" | "work" | "wait";
-type Request = { op: Op; url: string; queue: string; ids: string[]; count: number; file: string; transfer: boolean; reports: number; progress: string };
+type Request = { op: Op; url: string; queue: string; ids: string[]; count: number; file: string; transfer: boolean; bare: boolean; reports: number; progress: string };
 
+const { crc32c } = zlib as unknown as { crc32c(bytes: Uint8Array, previous: number): number }; // Node's types lack it
 const clients = new Map<string, Client>();
 
 async function inTurn<T>(items: T[], call: (item: T) => Promise<unknown>): Promise<unknown[]> {
@@ -14,12 +19,19 @@ async function inTurn<T>(items: T[], call: (item: T) => Promise<unknown>): Promi
   return values;
 }
 
-async function perform(queue: JobQueue, { op, ids, count, file, transfer, reports, progress }: Request): Promise<unknown[]> {
+async function saveBare(url: string, file: string): Promise<void> {
+  const response = await new Promise<IncomingMessage>((resolve, reject) => get(url, resolve).on("error", reject));
+  let crc = 0;
+  response.on("data", (chunk: Buffer) => (crc = crc32c(chunk, crc)));
+  await pipeline(response, createWriteStream(file, { highWaterMark: 1 << 20 }));
+}
+
+async function perform(queue: JobQueue, { op, ids, count, file, transfer, bare, reports, progress }: Request): Promise<unknown[]> {
   const readBody = () => (transfer ? openFile(file) : readFile(file));
   const resultSize = async (id: string): Promise<number> => {
     const result = (await queue.job(id).result())!;
     if (!transfer) return (await result.bytes()).length;
-    await result.save(file);
+    await (bare ? saveBare(await result.url(), file) : result.save(file));
     return (await stat(file)).size;
   };
   switch (op) {
