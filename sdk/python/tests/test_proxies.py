@@ -138,10 +138,17 @@ class Proxies:
             with (
                 self.subTest(cause),
                 patch("spillway.connections.MAX_CONNECT_TIMEOUT", timeout),
-                self.assertRaisesRegex(spillway.UnavailableError, f"^(?!.*secret).*no tunnel: {cause}") as caught,
+                self.assertRaisesRegex(spillway.UnavailableError, f"^(?!.*secret).*the proxy .*: {cause}") as caught,
             ):
                 await admin.get_topic(self.topic)
             self.assertTrue(was_not_sent(caught.exception))
+
+    async def test_error_names_a_proxy_that_is_down_or_wants_a_password(self) -> None:
+        with self.assertRaisesRegex(spillway.UnavailableError, "the proxy http://127.0.0.1:1: "):
+            await self.through("http://127.0.0.1:1", ENDPOINT).get_topic(self.topic)
+        self.proxy.intercept = lambda *_: (407, {}, b"")
+        with self.assertRaisesRegex(spillway.SpillwayError, "status 407: the proxy needs a valid user"):
+            await self.through(self.proxy.url, ENDPOINT).get_topic(self.topic)
 
     async def test_socks_without_its_package_says_what_to_install(self) -> None:
         self.enterContext(patch.dict("sys.modules", {"socksio": None}))

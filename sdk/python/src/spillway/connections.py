@@ -16,7 +16,7 @@ from .urls import Site
 
 KEEP_ALIVE = 20
 MAX_CONNECT_TIMEOUT = 10
-TUNNEL_ERRORS = httpcore.ProxyError, httpcore.NetworkError, httpcore.RemoteProtocolError, httpcore.TimeoutException
+PROXY_ERRORS = httpcore.ProxyError, httpcore.NetworkError, httpcore.RemoteProtocolError, httpcore.TimeoutException
 
 
 class Route(NamedTuple):
@@ -64,15 +64,17 @@ class Connection:
 
     async def _connect(self, timeout: float) -> Stream:
         site, tls, proxy, proxy_tls, backend, options = self._route
-        stream = self._use(await backend.connect_tcp(*(proxy or site).address, timeout, socket_options=options))
-        if proxy and proxy_tls:
-            stream = self._use(await stream.start_tls(proxy_tls, proxy.host, timeout))
-        if proxy and not self._route.is_forwarded:
-            try:
+        try:
+            stream = self._use(await backend.connect_tcp(*(proxy or site).address, timeout, socket_options=options))
+            if proxy and proxy_tls:
+                stream = self._use(await stream.start_tls(proxy_tls, proxy.host, timeout))
+            if proxy and not self._route.is_forwarded:
                 await open_tunnel(stream, proxy, site, timeout)
-            except TUNNEL_ERRORS as error:  # the request has not been sent, so it is safe to repeat
-                reason = str(error) or type(error).__name__
-                raise httpcore.ConnectError(f"the proxy {proxy} has opened no tunnel: {reason}") from error
+        except PROXY_ERRORS as error:  # the request has not been sent, so it is safe to repeat
+            if not proxy:
+                raise
+            reason = str(error) or type(error).__name__
+            raise httpcore.ConnectError(f"cannot connect through the proxy {proxy}: {reason}") from error
         return self._use(await stream.start_tls(tls, site.host, timeout)) if tls else stream
 
     def _use(self, stream: Stream) -> Stream:

@@ -142,6 +142,8 @@ def response_error(status: int, body: bytes, retry_after: str) -> SpillwayError:
     # Only the first line of a message from AWS is safe to show: the rest may quote the request's session token.
     quoted = re.search(rb'"[Mm]essage": ?"([^"\\]{1,300})', body)
     message = f"status {status}" + (f": {quoted[1].decode(errors='replace')}" if quoted else "")
+    if status == 407:
+        message += ": the proxy needs a valid user and password in HTTP_PROXY or ALL_PROXY"
     if status == 413:
         message += ": a proxy or gateway refused the request as too large"
         message += "; raise its limit on request bodies (client_max_body_size in nginx)"
