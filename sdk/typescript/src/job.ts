@@ -102,13 +102,19 @@ export class Job<R = unknown> {
     try {
       return await request;
     } catch (cause) {
-      throw cause instanceof SpillwayError && cause.code === "message_not_found" ? Object.assign(this.#unknown(cause.message), { cause }) : cause;
+      throw namesNoJob(cause) ? Object.assign(this.#unknown(cause.message), { cause }) : cause;
     }
   }
 
   #unknown(why: string): SpillwayError {
     return toError({ code: "job_unknown", message: `the outcome of ${this.#subject} is unknown: ${why}`, details: { id: this.id } });
   }
+}
+
+/** A malformed ID counts too, because an application often takes IDs from a URL. */
+function namesNoJob(error: unknown): error is SpillwayError {
+  if (!(error instanceof SpillwayError)) return false;
+  return ["message_not_found", "segment_not_found"].includes(error.code) || (error.code === "invalid_argument" && error.details.field === "id");
 }
 
 function toStatus({ state, phase, progress, attempts = 0, reason, key, key_base64, due_at, detail }: JobResult): JobStatus {

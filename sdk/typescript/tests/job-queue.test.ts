@@ -59,7 +59,9 @@ test("opening changes nothing, and refuses what differs", LIMIT, async (t) => {
   await assert.rejects(client.jobQueue(queue.name, { dedup_window: 61 }), ConflictError);
   await assert.rejects(client.jobQueue(queue.name, { misspelled: 1 } as object), { code: "invalid_argument" });
   await assert.rejects(client.jobQueue((await setUp()).topic), { code: "not_job_queue" });
-  await assert.rejects(queue.job("0000000000000000-7").status(), JobUnknownError);
+  for (const id of ["0000000000000000-7", "nope", "no such id"]) {
+    for (const method of ["status", "wait", "result", "cancel", "retry"] as const) await assert.rejects(queue.job(id)[method](), JobUnknownError);
+  }
 });
 
 test("a failed job has its reason, and a retry leads to its result", LIMIT, async (t) => {
