@@ -51,7 +51,7 @@ func (b *Buffer) write(p []byte) error {
 		return nil
 	}
 	if err := b.writeToFile(p); err != nil {
-		return fmt.Errorf("copy it to the temporary folder (%s): %w", osfile.TempDirVariable, err)
+		return fmt.Errorf("write to the temporary folder (%s): %w", osfile.TempDirVariable, err)
 	}
 	return nil
 }

@@ -157,7 +157,7 @@ func (j *Jobs) add(next *job) error {
 	var ttl [binary.MaxVarintLen64]byte
 	for _, part := range [...][]byte{content[0], content[1], content[2], binary.AppendUvarint(ttl[:0], uint64(next.TTL))} {
 		if _, err := j.writer.Write(part); err != nil {
-			return fmt.Errorf("keep the list of jobs: %w", err)
+			return fmt.Errorf("cannot store the list of jobs: %w", err)
 		}
 	}
 	return nil
@@ -173,7 +173,7 @@ func (j *Jobs) from(skip uint64) iter.Seq2[*job, error] {
 			return
 		}
 		if err := j.flush(); err != nil {
-			yield(nil, fmt.Errorf("keep the list of jobs: %w", err))
+			yield(nil, fmt.Errorf("cannot store the list of jobs: %w", err))
 			return
 		}
 		all, start := j.encoded.Content(), j.index[skip/indexInterval]
