@@ -14,7 +14,9 @@ from .urls import DEFAULT_PORTS, Site, split_url
 
 SOCKS_PORT = 1080
 SOCKS_SCHEMES = ("socks5", "socks5h")
-INVALID_PROXY = "HTTP_PROXY, HTTPS_PROXY or ALL_PROXY must be an http, https or socks5 URL; socks5 needs httpcore[socks]"
+INVALID_PROXY = (
+    "HTTP_PROXY, HTTPS_PROXY or ALL_PROXY must be an http, https or socks5 URL; socks5 needs httpcore[socks]"
+)
 
 
 def proxy_for(site: Site) -> Site | None:

@@ -108,7 +108,9 @@ async def wait_for_job(client: BaseClient, route: Route, id: str, timeout: float
             waiter.remove(wait)
         if isinstance(wait.outcome, tuple):
             return wait.outcome
-        raise wait.outcome or waiter.timeout_error(wait, new_error("no_answer", "the server has not responded", retryable=True))
+        raise wait.outcome or waiter.timeout_error(
+            wait, new_error("no_answer", "the server has not responded", retryable=True)
+        )
 
 
 class Waiter:
