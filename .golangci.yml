@@ -129,7 +129,8 @@ linters:
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "these packages are linked into users' programs, so they import nothing internal"}]
           allow: [&queue github.com/spillway-mq/spillway/pkg/queue, &batch github.com/spillway-mq/spillway/pkg/batch,
             &api github.com/spillway-mq/spillway/pkg/httpapi, github.com/spillway-mq/spillway/pkg/client,
-            github.com/spillway-mq/spillway/internal/lib/tempbody] # shared with the command line, and imports only the standard library
+            # These are shared with the command line, and import only the standard library.
+            github.com/spillway-mq/spillway/internal/lib/secrets, github.com/spillway-mq/spillway/internal/lib/tempbody]
         lib:
           list-mode: lax
           files: ["${config-path}/internal/lib/**", "!$test"]

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -18,8 +17,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-const envBodyURL = "SPILLWAY_BODY_URL"
 
 // Handle runs the command for m, with body on its standard input. If the command fails, the error includes the reason
 // from its standard error.
@@ -49,7 +46,7 @@ func (c *Command) HandleURL(ctx context.Context, m *client.Received) error {
 	if err != nil {
 		return err
 	}
-	return c.handle(ctx, m, strings.NewReader(""), envBodyURL+"="+url)
+	return c.handle(ctx, m, strings.NewReader(""), "SPILLWAY_BODY_URL="+url)
 }
 
 func (c *Command) handle(ctx context.Context, m *client.Received, stdin io.Reader, bodyEnv ...string) error {
@@ -89,22 +86,6 @@ func withReason(reason string, err error) error {
 		return fmt.Errorf("%w: %s", err, reason)
 	}
 	return err
-}
-
-// hideSignature removes the query values of the body's URL, if env has one, from a command's output. Tools quote their URL
-// when they fail, and that output is stored with the message. Values are found by name, because text may end inside one.
-func hideSignature(text string, env []string) string {
-	for _, variable := range env {
-		if url, found := strings.CutPrefix(variable, envBodyURL+"="); found {
-			_, query, _ := strings.Cut(url, "?")
-			for parameter := range strings.SplitSeq(query, "&") {
-				if name, _, found := strings.Cut(parameter, "="); found {
-					text = regexp.MustCompile(`(^|[?&])(`+regexp.QuoteMeta(name)+`=)[\w%.~+/=-]*`).ReplaceAllString(text, "$1$2…")
-				}
-			}
-		}
-	}
-	return text
 }
 
 // createTempDir creates a directory that only this user can read, and that Terminate removes.

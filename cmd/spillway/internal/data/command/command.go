@@ -22,6 +22,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/watchdog"
 	"github.com/spillway-mq/spillway/internal/lib/pattern"
+	"github.com/spillway-mq/spillway/internal/lib/secrets"
 	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -102,7 +103,7 @@ func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout
 	cmd.Stdin, cmd.Stderr = in.file(), w
 	err = c.start(cmd)
 	_ = w.Close()
-	tail := &tailWriter{out: c.Stderr, maskOut: o.maskStderr, masker: newMasker(c.Environ)}
+	tail := &tailWriter{out: c.Stderr, maskOut: o.maskStderr, masker: secrets.NewMasker(c.Environ)}
 	stderrDone := make(chan struct{})
 	go func() {
 		defer close(stderrDone)
@@ -137,7 +138,7 @@ func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout
 		return "", cause
 	}
 	reason, trace := tail.failure()
-	return hideSignature(reason, env), &queue.StackTraceError{Err: err, StackTrace: hideSignature(trace, env)}
+	return reason, &queue.StackTraceError{Err: err, StackTrace: trace}
 }
 
 // stop terminates a command whose context has ended. After a suspension, this process finds the claim expired and the command
@@ -255,7 +256,7 @@ type tailWriter struct {
 	maskOut bool
 
 	mu     sync.Mutex // guards the fields below
-	masker *masker
+	masker *secrets.Masker
 	reason reasonFinder
 	tail   []byte
 }
@@ -264,7 +265,7 @@ type tailWriter struct {
 func (t *tailWriter) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.keep(t.masker.write(p))
+	t.keep(t.masker.Next(p))
 	if !t.maskOut {
 		_, _ = t.out.Write(p)
 	}
@@ -275,7 +276,7 @@ func (t *tailWriter) Write(p []byte) (int, error) {
 func (t *tailWriter) flush() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.keep(t.masker.flush())
+	t.keep(t.masker.Flush())
 }
 
 // keep takes masked output.
@@ -294,6 +295,6 @@ func (t *tailWriter) keep(p []byte) {
 func (t *tailWriter) failure() (reason, trace string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.keep(t.masker.flush())
+	t.keep(t.masker.Flush())
 	return t.reason.finish(), strings.TrimSpace(pattern.StripColors(string(t.tail)))
 }

@@ -25,6 +25,7 @@ func TestCredentialsAreMasked(t *testing.T) {
 		"a shell's trace": {line: `set -x; false "Bearer $API_TOKEN"`, trace: "Bearer ***", reason: "Bearer ***"},
 		"quoted lines":    {line: `set -x; false "$SIGNING_KEY"`, trace: "***"},
 		"a URL":           {input: "postgres://app:Q%2FWERTY@db Q/WERTY", reason: "postgres://app:***@db ***"},
+		"a body's URL":    {input: "cannot open http://h/k?signature=ZXCV&size=5", reason: "?signature=***&size=5"},
 		"overlapping":     {input: "(" + secret + "-JKL)", reason: "(***)"},
 		"other variables": {input: "dvorak /run/token true 1", reason: "dvorak /run/token true 1"},
 		"in two writes":   {line: `printf "$(seq -s . 20)ZXCVBNM" >&2; sleep 0.05; printf %s "-QWERTYU;" >&2; exit 1`, reason: "20***;"},
