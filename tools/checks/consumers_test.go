@@ -34,7 +34,7 @@ func TestConsumerRules(t *testing.T) {
 	code := func(name string) string { return anyComment.ReplaceAllString(read(name), "") }
 	page := read("docs/internals/consumers.md")
 
-	const goSDK, python, typescript = "pkg/client/consumer_", "sdk/python/src/spillway/", "sdk/typescript/src/"
+	const goSDK, python, typescript = "pkg/client/consumer_", "sdk/python/src/spillway/_consuming/", "sdk/typescript/src/"
 	loops := map[string]string{"Go": goSDK + "claim.go", "Python": python + "dispatch.py", "TypeScript": typescript + "dispatcher.ts"}
 	for _, c := range []struct {
 		heading, language, file string

@@ -38,7 +38,7 @@ func ImportCycles(fsys fs.FS, files []string) ([]Problem, error) {
 			return nil, err
 		}
 		if strings.HasPrefix(name, pythonSDK) {
-			imports[name] = pythonImports(string(text), files)
+			imports[name] = pythonImports(name, string(text), files)
 			continue
 		}
 		for _, match := range typeScriptImport.FindAllStringSubmatch(string(text), -1) {
@@ -63,26 +63,32 @@ func ImportCycles(fsys fs.FS, files []string) ([]Problem, error) {
 	return problems, nil
 }
 
-// pythonImports returns the files of the Python SDK that a module imports. The package has no subpackages.
-func pythonImports(source string, files []string) (imported []string) {
+// pythonImports returns the files of the Python SDK that a module imports.
+func pythonImports(module, source string, files []string) (imported []string) {
 	for _, match := range pythonImport.FindAllStringSubmatch(source, -1) {
-		from := match[1]
-		if strings.HasPrefix(from, ".") {
-			from = "spillway" + strings.TrimSuffix(from, ".")
+		from := strings.TrimLeft(match[1], ".")
+		folder := path.Join(pythonSDK, "..")
+		if dots := len(match[1]) - len(from); dots > 0 {
+			folder = path.Join(module, strings.Repeat("../", dots))
 		}
 		for _, name := range pythonName.FindAllString(match[2], -1) {
-			parts := strings.Split(strings.TrimPrefix(from+"."+name, "."), ".")
-			if parts[0] != "spillway" {
-				continue
-			}
-			file := pythonSDK + "__init__.py"
-			if len(parts) > 1 && slices.Contains(files, pythonSDK+parts[1]+".py") {
-				file = pythonSDK + parts[1] + ".py"
-			}
-			if !slices.Contains(imported, file) {
+			file := pythonFile(path.Join(folder, strings.ReplaceAll(from+"."+name, ".", "/")), files)
+			if file != "" && !slices.Contains(imported, file) {
 				imported = append(imported, file)
 			}
 		}
 	}
 	return imported
+}
+
+// pythonFile returns the innermost module or package of the SDK on the path of an imported name, or "" if there is none.
+func pythonFile(name string, files []string) string {
+	for ; strings.HasPrefix(name+"/", pythonSDK); name = path.Dir(name) {
+		for _, file := range []string{name + ".py", name + "/__init__.py"} {
+			if slices.Contains(files, file) {
+				return file
+			}
+		}
+	}
+	return ""
 }

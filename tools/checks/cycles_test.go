@@ -41,6 +41,8 @@ func TestImportCyclesInPython(t *testing.T) {
 		"def f() -> None:\n    import spillway.b as b": 1,
 		"from spillway.a import A":                     1,
 		"import spillway":                              1,
+		"from .sub.e import E":                         1,
+		"from .sub import f":                           0,
 	} {
 		fsys := fstest.MapFS{
 			pythonSDK + "__init__.py": {Data: []byte("from .a import A")},
@@ -48,6 +50,8 @@ func TestImportCyclesInPython(t *testing.T) {
 			pythonSDK + "b.py":        {Data: []byte("from . import c")},
 			pythonSDK + "c.py":        {Data: []byte(source)},
 			pythonSDK + "d.py":        {},
+			pythonSDK + "sub/e.py":    {Data: []byte("from . import f\nfrom ..b import B")},
+			pythonSDK + "sub/f.py":    {Data: []byte("from ..d import D")},
 		}
 		problems, err := ImportCycles(fsys, slices.Sorted(maps.Keys(fsys)))
 		if err != nil || len(problems) != want {

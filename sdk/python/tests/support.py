@@ -19,7 +19,7 @@ from typing import Any
 from unittest.mock import patch
 
 from spillway import AsyncClient, AsyncConsumer, AsyncProducer, Client, Consumer, Message, Producer, aread, read
-from spillway.http1 import Request
+from spillway._http.http1 import Request
 
 ENDPOINT, TOKEN = os.environ["SPILLWAY_ENDPOINT"], os.environ["SPILLWAY_TOKEN"]
 Reply = tuple[int, dict[str, str], bytes]
@@ -160,7 +160,7 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
 
     async def asyncSetUp(self) -> None:
         asyncio.get_running_loop().set_debug(False)
-        self.enterContext(patch("spillway.base.PROBE_TIMEOUT", 60))  # a slow probe would count as a failed address
+        self.enterContext(patch("spillway._api.base.PROBE_TIMEOUT", 60))  # a slow probe would count as a failed address
         self.proxy = self.new_proxy()
         self.client = self.connect(self.proxy.url)
         self.admin, self.topic = Awaited(self.client), self.id()
@@ -199,15 +199,15 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
 
     def assume_fast_handlers(self) -> None:
         """Makes consumers claim `max_messages` from the start and keep them, however slow the machine is."""
-        self.enterContext(patch("spillway.claim_size.ClaimSizer.lookahead", return_value=10_000))
-        self.enterContext(patch("spillway.claim_size.MAX_HORIZON", 600))
+        self.enterContext(patch("spillway._consuming.claim_size.ClaimSizer.lookahead", return_value=10_000))
+        self.enterContext(patch("spillway._consuming.claim_size.MAX_HORIZON", 600))
 
     def inject_clock(self) -> Callable[[float], None]:
         """Returns a function that advances the clock of consumers, but not that of the server."""
         skipped: list[float] = []
         clock = SimpleNamespace(monotonic=lambda: time.monotonic() + sum(skipped), sleep=time.sleep)
-        self.enterContext(patch.multiple("spillway.dispatch", time=clock, MAX_CHECK_INTERVAL=0.005))
-        self.enterContext(patch.multiple("spillway.claims", time=clock, MAX_EXTEND_TICK=0.005))
+        self.enterContext(patch.multiple("spillway._consuming.dispatch", time=clock, MAX_CHECK_INTERVAL=0.005))
+        self.enterContext(patch.multiple("spillway._consuming.claims", time=clock, MAX_EXTEND_TICK=0.005))
         return skipped.append
 
     def record_timeouts(self) -> dict[str, list[float]]:

@@ -20,7 +20,7 @@ class Claiming:
 
     async def test_claims_grow_while_handlers_are_fast(self) -> None:
         await self.fill(*"a" * 150, visibility_timeout=43200)
-        self.enterContext(patch("spillway.claim_size.MAX_HORIZON", 43200))
+        self.enterContext(patch("spillway._consuming.claim_size.MAX_HORIZON", 43200))
         await self.consume(lambda _: asyncio.sleep(0))
         self.assertEqual(self.sizes()[:4], [1, 11, 121, 1000])
 
@@ -51,7 +51,7 @@ class Claiming:
             if len(seen) == 1:
                 advance(160)
                 await self.until(self.released)
-                self.enterContext(patch("spillway.claim_size.ClaimSizer.lookahead", return_value=0))
+                self.enterContext(patch("spillway._consuming.claim_size.ClaimSizer.lookahead", return_value=0))
 
         await self.consume(handle)
         # The rest of the slow key goes back when its handler has returned, so that other keys get the only slot too.
@@ -123,9 +123,9 @@ class Claiming:
         await self.admin.create_subscription(self.topic, "s", visibility_timeout=600)
         self.assume_fast_handlers()
         self.proxy.extra_headers = {"Spillway-Poll-Pause": "60"}
-        self.enterContext(patch.multiple("spillway.poll_schedule", METERED_WAIT=19))
-        self.enterContext(patch("spillway.dispatch.CLAIM_LINGER_METERED", 600))
-        self.enterContext(patch("spillway.claims.ACK_WAIT_METERED", 600))
+        self.enterContext(patch.multiple("spillway._consuming.poll_schedule", METERED_WAIT=19))
+        self.enterContext(patch("spillway._consuming.dispatch.CLAIM_LINGER_METERED", 600))
+        self.enterContext(patch("spillway._consuming.claims.ACK_WAIT_METERED", 600))
         send_batch = ("POST", f"/v1/topics/{self.topic}/messages", {"messages": [{"body": "a"}] * 100})
         await self.admin.call(*send_batch)
         async with self.running(lambda _: asyncio.sleep(0), wait=None, concurrency=8):
@@ -139,15 +139,15 @@ class Claiming:
         await self.admin.create_subscription(self.topic, "s", visibility_timeout=600)
         await self.result(self.producer().send("a"))
         self.proxy.extra_headers = {"Spillway-Poll-Pause": "600"}
-        self.enterContext(patch.multiple("spillway.poll_schedule", FIRST_POLL_PAUSE=600, METERED_WAIT=0.01))
-        self.enterContext(patch("spillway.claims.MAX_POLL_PAUSE", 600))
+        self.enterContext(patch.multiple("spillway._consuming.poll_schedule", FIRST_POLL_PAUSE=600, METERED_WAIT=0.01))
+        self.enterContext(patch("spillway._consuming.claims.MAX_POLL_PAUSE", 600))
         async with self.running(lambda _: self.until(lambda: len(self.sizes()) == 2), wait=None, concurrency=2):
             await self.until(lambda: len(self.sizes()) >= 3)
         self.assertEqual([claim["wait"] for claim in self.proxy.bodies("claims")][:3], [0, 0.01, 0])
 
     async def test_running_consumer_retries_what_is_not_from_spillway(self) -> None:
         await self.fill("a")
-        self.enterContext(patch("spillway.poll_schedule.FIRST_RETRY_PAUSE", 0))
+        self.enterContext(patch("spillway._consuming.poll_schedule.FIRST_RETRY_PAUSE", 0))
         replies = [(status, {}, PAGE) for status in (200, 302, 403, 404, 408)]
         replies += [(200, {}, b"[]"), (200, {}, b"{}"), (403, {}, b'{"error": {"code": "Denied"}}')]
         self.proxy.intercept = lambda action, _: replies.pop() if action == "claims" and replies else None
@@ -201,7 +201,9 @@ class Claiming:
     async def test_claim_expires_by_the_local_clock_after_failed_extensions(self) -> None:
         await self.fill("a", visibility_timeout=60)
         advance, handler, timeouts = self.inject_clock(), self.hanging_handler(), self.record_timeouts()
-        self.enterContext(patch("spillway.base.SLOWEST_UPLOAD", float("inf")))  # adds no time for the request's body
+        self.enterContext(
+            patch("spillway._api.base.SLOWEST_UPLOAD", float("inf"))
+        )  # adds no time for the request's body
 
         def fail_extensions(action: str, _body: bytes) -> Reply | None:
             return (502, {}, PAGE) if action == "extend" else None

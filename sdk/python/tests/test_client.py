@@ -147,7 +147,7 @@ class Requests:
 
     async def test_retry_for_limits_an_attempt_except_for_polls_and_uploads(self) -> None:
         self.proxy.intercept, timeouts = lambda *_: (200, {}, b"{}"), self.record_timeouts()
-        self.enterContext(patch("spillway.base.time", wraps=time)).monotonic.return_value = 0
+        self.enterContext(patch("spillway._api.base.time", wraps=time)).monotonic.return_value = 0
         for retry_for, body in [(25, {}), (25, {"wait": 20}), (25, {"body": "a" * 300_000}), (0, {}), (600, {})]:
             await Awaited(self.connect(self.proxy.url, retry_for=retry_for)).call("POST", "/any", body)
         self.assertEqual([round(timeout) for timeout in timeouts["any"]], [25, 45, 28, 40, 40])
@@ -253,7 +253,7 @@ class ThreadedRequests(ThreadedRequests):
     async def test_names_can_be_imported_from_their_modules(self) -> None:
         for module, names in {
             spillway.client: ["Client", "SpillwayError"],
-            spillway.consumer: [
+            spillway._consuming.consumer: [
                 "Consumer",
                 "DeadLetter",
                 "Retry",
@@ -262,8 +262,8 @@ class ThreadedRequests(ThreadedRequests):
                 "Middleware",
                 "AsyncMiddleware",
             ],
-            spillway.messages: ["DroppedError", "Message", "read"],
-            spillway.producer: ["Producer", "Sent"],
+            spillway._reading.messages: ["DroppedError", "Message", "read"],
+            spillway._sending.producer: ["Producer", "Sent"],
         }.items():
             self.assertEqual([getattr(module, name) for name in names], [getattr(spillway, name) for name in names])
 

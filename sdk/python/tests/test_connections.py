@@ -8,9 +8,9 @@ from unittest.mock import patch
 import httpcore
 
 from spillway import TooLargeError, UnavailableError
-from spillway.connections import Connection
-from spillway.runtime import in_thread
-from spillway.urls import split_url
+from spillway._http.connections import Connection
+from spillway._http.urls import split_url
+from spillway._runtime import in_thread
 from support import Awaited, Flavor, ProxyHandler, both_flavors, json_reply
 
 
@@ -34,7 +34,7 @@ class Connections:
 
     async def test_connections_of_a_past_burst_are_closed(self) -> None:
         await self.burst(5)
-        with patch("spillway.connections.KEEP_ALIVE", 0):
+        with patch("spillway._http.connections.KEEP_ALIVE", 0):
             await self.burst(1)
         await self.until(lambda: sum(connection.fileno() >= 0 for connection in self.proxy.connections) == 1)
 
@@ -61,7 +61,7 @@ class ManyCalls(Flavor):
     threaded = False
 
     async def test_calls_wait_for_a_connection_but_not_for_long_polls(self) -> None:
-        self.enterContext(patch("spillway.runtime.CONCURRENT_REQUESTS", 2))
+        self.enterContext(patch("spillway._runtime.CONCURRENT_REQUESTS", 2))
         client, proceed = self.connect(self.proxy.url), Event()
         self.addCleanup(proceed.set)
         self.proxy.connections.clear()
@@ -74,8 +74,8 @@ class ManyCalls(Flavor):
         await polls
 
     async def test_wait_for_a_connection_times_out(self) -> None:
-        self.enterContext(patch("spillway.runtime.CONCURRENT_REQUESTS", 0))
-        self.enterContext(patch("spillway.base.REQUEST_TIMEOUT", 0.01))
+        self.enterContext(patch("spillway._runtime.CONCURRENT_REQUESTS", 0))
+        self.enterContext(patch("spillway._api.base.REQUEST_TIMEOUT", 0.01))
         with self.assertRaisesRegex(UnavailableError, "earlier requests have no response"):
             await self.connect(self.proxy.url, retry_for=0).get_topic(self.topic)
 

@@ -17,9 +17,9 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from spillway import AsyncConsumer, AsyncProducer, Client, DeadLetter, Message, Postpone, Producer, Retry, SpillwayError
-from spillway.claims import group_releases
+from spillway._consuming.claims import group_releases
+from spillway._handling.outcomes import Release
 from spillway.errors import new_error
-from spillway.outcomes import Release
 from support import ENDPOINT, TOKEN, Awaited, Reply, both_flavors
 
 TRACEPARENT = f"00-{'1' * 32}-{'2' * 16}-01"
@@ -101,7 +101,7 @@ class Consuming:
         await self.result(self.producer().send(bytes(2 << 20)))
         await self.fill(max_deliveries=1, dead_letter_topic=f"{self.topic}.dead")
         self.client.sign = lambda _, url, __: {"X-Fault": "by-reference" * ("/claims" in url)}
-        self.enterContext(patch("spillway.received.download", side_effect=[error, b"body"]))
+        self.enterContext(patch("spillway._handling.received.download", side_effect=[error, b"body"]))
         attempts = []
         with self.assertLogs("spillway"):
             await self.consume(lambda message: asyncio.sleep(0, attempts.append(message.attempt)))
@@ -242,8 +242,8 @@ class Consuming:
     async def test_claims_carry_acks_again_after_a_failure(self) -> None:
         await self.fill(*"abcdefghi")
         self.assume_fast_handlers()
-        self.enterContext(patch("spillway.claims.ACK_WAIT_BUSY", 600))
-        self.enterContext(patch("spillway.dispatch.Dispatcher._pause"))
+        self.enterContext(patch("spillway._consuming.claims.ACK_WAIT_BUSY", 600))
+        self.enterContext(patch("spillway._consuming.dispatch.Dispatcher._pause"))
         claims = lambda: self.proxy.bodies("claims")  # noqa: E731
         self.proxy.intercept = lambda action, _: (502, {}, b"") if action == "claims" and len(claims()) == 2 else None
         with self.assertLogs("spillway"):
@@ -253,7 +253,7 @@ class Consuming:
 
     async def test_ack_that_fails_in_a_claim_is_not_added_to_another_claim(self) -> None:
         await self.fill("a", "b")
-        self.enterContext(patch("spillway.claims.ACK_WAIT_BUSY", 600))
+        self.enterContext(patch("spillway._consuming.claims.ACK_WAIT_BUSY", 600))
 
         async def handle(_: Message) -> None:
             if len(self.proxy.bodies("claims")) == 1:
@@ -284,7 +284,7 @@ class Consuming:
 
     async def test_ack_does_not_wait_for_a_long_poll(self) -> None:
         await self.fill("a", "b")
-        self.enterContext(patch("spillway.claims.ACK_WAIT_BUSY", 600))
+        self.enterContext(patch("spillway._consuming.claims.ACK_WAIT_BUSY", 600))
         acked = Event()
 
         def hold_second_claim(action: str, _body: bytes) -> None:

@@ -4,9 +4,9 @@ import json
 import unittest
 from pathlib import Path
 
-from spillway.claim_size import ClaimSizer
-from spillway.give_back import needs_free_slot, stale_after, starves_other_keys
-from spillway.poll_schedule import (
+from spillway._consuming.claim_size import ClaimSizer
+from spillway._consuming.give_back import needs_free_slot, stale_after, starves_other_keys
+from spillway._consuming.poll_schedule import (
     DEFAULT_WAIT,
     MAX_DELIVERY_INTERVAL,
     MAX_POLL_PAUSE,

@@ -5,7 +5,7 @@ import unittest
 
 from google_crc32c import value as crc32c
 
-from spillway.crc32c import combine, format_checksum
+from spillway._bodies.crc32c import combine, format_checksum
 
 
 class Crc32cTest(unittest.TestCase):

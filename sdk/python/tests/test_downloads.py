@@ -20,7 +20,7 @@ import httpx
 from google_crc32c import value as crc32c
 
 from spillway import Message, SpillwayError
-from spillway.http1 import DOWNLOAD_READ_BYTES
+from spillway._http.http1 import DOWNLOAD_READ_BYTES
 from spillway.testing import make_message, run_handler
 from support import ProxyHandler, Reply, both_flavors, flip_bit, json_reply, s3_failure
 
@@ -50,7 +50,9 @@ def compressed_batch(blocks: list[tuple[list[bytes], bool]]) -> bytes:
 class Downloading:
     async def asyncSetUp(self) -> None:
         await super().asyncSetUp()
-        self.enterContext(patch.multiple("spillway.downloads", RANGE_BYTES=RANGE, SINGLE_REQUEST_BYTES=2 * RANGE))
+        self.enterContext(
+            patch.multiple("spillway._bodies.downloads", RANGE_BYTES=RANGE, SINGLE_REQUEST_BYTES=2 * RANGE)
+        )
         self.client.sign = lambda _, url, __: {"X-Fault": "by-reference" * ("/claims" in url)}
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         await self.admin.create_subscription(self.topic, "s", visibility_timeout=600)
@@ -207,7 +209,9 @@ class Downloading:
             verifying.set()
             await reader.read(len(BODY) - len(received))
 
-        self.enterContext(patch("spillway.downloads.format_checksum", lambda crc: verifying.wait(60) and f"{crc}"))
+        self.enterContext(
+            patch("spillway._bodies.downloads.format_checksum", lambda crc: verifying.wait(60) and f"{crc}")
+        )
         with self.assertRaisesRegex(SpillwayError, "^corrupt"):
             await self.handle(use)
         self.assertLess(len(received), len(BODY))
@@ -223,8 +227,8 @@ class Downloading:
                 return before, paused, first + b"".join([chunk async for chunk in reader]) == BODY
 
         await self.store()
-        self.enterContext(patch("spillway.streams.MAX_READ_AHEAD", 2 * RANGE))
-        self.enterContext(patch("spillway.streams.SINGLE_REQUEST_BYTES", 2 * RANGE))
+        self.enterContext(patch("spillway._bodies.streams.MAX_READ_AHEAD", 2 * RANGE))
+        self.enterContext(patch("spillway._bodies.streams.SINGLE_REQUEST_BYTES", 2 * RANGE))
         self.assertEqual(await self.handle(use), ([], set(), True))
 
     async def test_parallel_ranges_share_one_renewal(self) -> None:
@@ -265,7 +269,7 @@ class Downloading:
 
         for count, (download, memory_bytes) in enumerate([(False, 0), (True, 0), (True, len(BODY))], 1):
             await self.store(content_type="image/png")
-            with patch("spillway.bodies.MEMORY_BYTES", memory_bytes):
+            with patch("spillway._bodies.bodies.MEMORY_BYTES", memory_bytes):
                 message, path = await self.handle(use, download=download)
             self.assertEqual((path.parent.exists(), self.ranges()), (False, sorted(RANGES * count)))
             self.assertTrue(pickle.loads(pickle.dumps(message)).body == BODY)
@@ -278,7 +282,7 @@ class Downloading:
             self.assertEqual((self.renewals(), self.ranges()), (renewals, []))
 
         await assert_url(0)
-        with patch("spillway.downloads.MIN_URL_LIFETIME", 3600):
+        with patch("spillway._bodies.downloads.MIN_URL_LIFETIME", 3600):
             await assert_url(1)
         self.client.sign = None  # the body is delivered inline
         await assert_url(2)

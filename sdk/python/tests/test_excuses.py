@@ -10,7 +10,7 @@ from threading import Event
 from unittest.mock import patch
 
 from spillway import AsyncPriorityConsumer, Message, PriorityConsumer, Source
-from spillway.temporary import TemporaryFolders
+from spillway._bodies.temporary import TemporaryFolders
 from support import Awaited, both_flavors
 
 
@@ -63,7 +63,7 @@ class Excuses:
 
     async def test_stop_waits_for_the_ack_of_a_finished_job(self) -> None:
         await self.fill("a")
-        self.enterContext(patch("spillway.supervisor.STOP_TIMEOUT", 0))
+        self.enterContext(patch("spillway._consuming.supervisor.STOP_TIMEOUT", 0))
         replies = [(503, {}, b"")] * 3
         self.proxy.intercept = lambda action, _: replies.pop() if action == "ack" and replies else None
 
@@ -121,7 +121,7 @@ class TemporaryBodies(unittest.TestCase):
         self.enterContext(patch("tempfile.tempdir", str(parent)))
         live, _ = TemporaryFolders().create(self)
         program = (
-            "import os, sys, tempfile; from spillway.temporary import temporary_folders as f; "
+            "import os, sys, tempfile; from spillway._bodies.temporary import temporary_folders as f; "
             "tempfile.tempdir = sys.argv[1]; (f.create(f)[0] / 'body').touch(); os._exit(0)"
         )
         subprocess.run([sys.executable, "-c", program, parent], check=True)

@@ -55,7 +55,7 @@ class FinishedJobs:
             body = await asyncio.to_thread(getattr, message, "body")
             self.assertEqual((body == b"x" * size, message.key, message.attempt), (True, b"k", 1))
             if size > MIB:
-                with patch("spillway.downloads.MIN_URL_LIFETIME", 3600):  # forces a renewal
+                with patch("spillway._bodies.downloads.MIN_URL_LIFETIME", 3600):  # forces a renewal
                     url = await message.aurl()
                 self.assertEqual(len((await asyncio.to_thread(httpx.get, url)).content), size)
                 self.assertIn("references", proxy.bodies("extend")[-1])
@@ -71,7 +71,7 @@ class FinishedJobs:
         for marker, size in [(b'"results"', 1), (b'"upload"', 2 * MIB)]:
             job = await self.claim()
             failures = self.fail_requests(marker, "unavailable")
-            with patch("spillway.base.log"):
+            with patch("spillway._api.base.log"):
                 ack = asyncio.ensure_future(container.ack_job(job, Result(bytes(size))))
                 await self.until(lambda failures=failures, ack=ack: len(failures) >= 3 or ack.done())
                 self.proxy.intercept = lambda *_: None
@@ -96,7 +96,7 @@ class FinishedJobs:
             attempts.append(message.attempt)
             return Result(bytes(size))
 
-        with patch("spillway.base.log"):
+        with patch("spillway._api.base.log"):
             async with self.running(handle) as consumer:
                 await self.until(lambda: len(failures) >= 8)  # their backoff exceeds the visibility timeout
                 self.proxy.intercept = lambda *_: None

@@ -6,9 +6,9 @@ import weakref
 
 import httpcore
 
-from spillway.http1 import MAX_HEAD_BYTES, Request, Response, exchange
-from spillway.network import Stream
-from spillway.runtime import run_blocking
+from spillway._http.http1 import MAX_HEAD_BYTES, Request, Response, exchange
+from spillway._http.network import Stream
+from spillway._runtime import run_blocking
 
 OK = b"HTTP/1.1 200 OK\r\n"
 SIZED = OK + b"Content-Length: 4\r\n\r\nbody"

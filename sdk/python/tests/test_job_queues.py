@@ -34,7 +34,7 @@ from spillway import (
     UnavailableError,
     WaitTimeoutError,
 )
-from spillway.job_queues import BaseWorker, WorkerOptions
+from spillway._jobs.job_queues import BaseWorker, WorkerOptions
 from support import Awaited, Reply, api_failure, both_flavors, json_reply
 
 MIB = 1 << 20
@@ -75,7 +75,7 @@ class JobQueueSupport(TriggerSupport):
 
     def delay_reports(self) -> None:
         """Leaves progress to extensions and flushes."""
-        self.enterContext(patch("spillway.progress.Reporter._loop"))
+        self.enterContext(patch("spillway._handling.progress.Reporter._loop"))
 
     def results_sent(self) -> list[Any]:
         return [result for ack in self.proxy.bodies("ack") for result in ack.get("results", [])]
@@ -249,7 +249,7 @@ class Returning(JobQueueSupport):
         self.proxy.seen.clear()
         result = await self.own(job).result()
         self.assertEqual((result.by_reference, result.size, len(self.proxy.seen)), (True, 2 * MIB, 1))
-        with patch("spillway.downloads.MIN_URL_LIFETIME", 1e6):  # as if it were about to expire
+        with patch("spillway._bodies.downloads.MIN_URL_LIFETIME", 1e6):  # as if it were about to expire
             url = await result.aurl()
         self.assertEqual(["/results/" in path for path in self.proxy.paths[-2:]], [True, True])
         self.assertEqual(len((await asyncio.to_thread(httpx.get, url, trust_env=False)).content), 2 * MIB)
@@ -280,7 +280,7 @@ class Working(JobQueueSupport):
     async def test_progress_is_in_the_status_and_reaches_the_next_attempt(self) -> None:
         await self.open()
         self.bill_requests()
-        self.enterContext(patch("spillway.progress.METERED_PROGRESS_INTERVAL", 600))
+        self.enterContext(patch("spillway._handling.progress.METERED_PROGRESS_INTERVAL", 600))
         job = await self.submit()
 
         async def handle(message: Message) -> object:
@@ -322,7 +322,7 @@ class Working(JobQueueSupport):
     async def test_handler_that_outlasts_a_stop_leaves_its_checkpoint(self) -> None:
         await self.open()
         self.delay_reports()
-        self.enterContext(patch("spillway.supervisor.CANCEL_GRACE", 0))
+        self.enterContext(patch("spillway._consuming.supervisor.CANCEL_GRACE", 0))
         job, hang = await self.submit(), self.hanging_handler()
 
         async def handle(message: Message) -> None:
@@ -365,7 +365,7 @@ class Working(JobQueueSupport):
 
     async def test_check_tells_the_handler_and_the_worker_stays_healthy(self) -> None:
         await self.open()
-        self.enterContext(patch("spillway.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
         job, states = await self.submit(), []
 
         async def handle(message: Message) -> None:
@@ -384,7 +384,7 @@ class Working(JobQueueSupport):
     async def test_job_that_is_cancelled_behind_another_never_starts(self) -> None:
         await self.open(ordering="key", fair=False)
         self.assume_fast_handlers()
-        self.enterContext(patch("spillway.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
         jobs, handled = [await self.submit(body, key="k") for body in "abc"], []
 
         async def handle(message: Message) -> None:
@@ -400,7 +400,7 @@ class Working(JobQueueSupport):
 
     async def test_cancel_ends_the_download_of_the_body(self) -> None:
         await self.open()
-        self.enterContext(patch("spillway.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
         job, handler = await self.submit(bytes(5 * MIB)), self.hanging_handler()
         self.client.retry_for = 600
 
@@ -557,7 +557,7 @@ class Targets(JobQueueSupport):
 
     async def test_jobs_of_a_webhook_share_their_checks(self) -> None:
         await self.open()
-        self.enterContext(patch("spillway.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
         jobs, started = [await self.submit() for _ in range(3)], []
 
         async def handle(message: Message) -> None:
@@ -575,8 +575,8 @@ class Targets(JobQueueSupport):
 
     async def test_batch_returns_values_reports_progress_and_skips_cancelled_jobs(self) -> None:
         await self.open(backoff=[0])
-        self.enterContext(patch("spillway.progress.CANCEL_CHECK_INTERVAL", 0.02))
-        self.enterContext(patch("spillway.progress.PROGRESS_INTERVAL", 600))
+        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.enterContext(patch("spillway._handling.progress.PROGRESS_INTERVAL", 600))
         jobs = {name: await self.submit(name) for name in ("running", "unstarted", "resumed", "odd")}
         handled = []
 

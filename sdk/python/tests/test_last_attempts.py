@@ -18,7 +18,7 @@ from trigger_support import TriggerSupport
 
 from programs import ProgramTest
 from spillway import AsyncPriorityConsumer, Message, PriorityConsumer, Source
-from spillway.isolation import isolation
+from spillway._handling.isolation import isolation
 from support import Awaited, ProxyHandler, Reply, both_flavors
 
 
@@ -27,7 +27,7 @@ class LateAcks:
         """Runs a handler that does not yield until its claim has expired locally, and returns the attempts."""
         await self.fill("a")
         advance, attempts = self.inject_clock(), []
-        self.enterContext(patch("spillway.claims.Claims.extend_loop"))  # as if it could not run
+        self.enterContext(patch("spillway._consuming.claims.Claims.extend_loop"))  # as if it could not run
 
         async def handle(message: Message) -> None:
             attempts.append(message.attempt)
@@ -192,7 +192,7 @@ class RunningAlone:
         self.mark("x")
         skipped = 0
         clock = SimpleNamespace(monotonic=lambda: time.monotonic() + skipped, sleep=time.sleep)
-        self.enterContext(patch("spillway.isolation.time", clock))
+        self.enterContext(patch("spillway._handling.isolation.time", clock))
         started, warnings = [], []
         self.client.on_warning = warnings.append
 
@@ -379,7 +379,7 @@ class LastAttempts(TriggerSupport):
             events.append(await self.next_event())
         events[1]["Records"][0]["attributes"]["SpillwayRunAlone"] = "true"
         if as_batches:
-            self.enterContext(patch("spillway.target.BATCH_ISOLATION_WAIT", 600))
+            self.enterContext(patch("spillway._triggers.target.BATCH_ISOLATION_WAIT", 600))
             for event in events:
                 del event["Records"][0]["attributes"]["SpillwayJobTimeout"]
         seen, refused = [], Event()

@@ -111,7 +111,7 @@ class Operations:
         self.assertEqual(len({m.delayed_id for m in await self.admin.list_delayed(self.topic)}), 120)
         self.assertEqual(await self.peek(), visible[:100])
         self.assertEqual(await self.peek(limit=None), visible)
-        with patch("spillway.base.MAX_PAGE_SIZE", 4):
+        with patch("spillway._api.base.MAX_PAGE_SIZE", 4):
             self.assertEqual(await self.peek(limit=10), visible[:10])
         with self.assertRaisesRegex(ValueError, "limit"):
             await self.peek(limit=0)

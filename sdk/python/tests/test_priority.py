@@ -20,7 +20,7 @@ from spillway import (
     Source,
     SourceError,
 )
-from spillway.slots import Share, SlotScheduler
+from spillway._consuming.slots import Share, SlotScheduler
 from support import ENDPOINT, Awaited, Reply, both_flavors
 
 
@@ -31,9 +31,13 @@ class Priorities:
         await super().asyncSetUp()
         self.now, self.sources, self.started = 1000.0, [], []
         clock = SimpleNamespace(monotonic=lambda: self.now, sleep=Event().wait)
-        self.enterContext(patch("spillway.pool.time", clock))
-        self.enterContext(patch.multiple("spillway.dispatch", time=clock, MAX_CHECK_INTERVAL=0.005, CLAIM_LINGER=0))
-        self.enterContext(patch.multiple("spillway.claims", time=clock, MAX_EXTEND_TICK=0.005, ACK_WAIT_BUSY=0))
+        self.enterContext(patch("spillway._consuming.pool.time", clock))
+        self.enterContext(
+            patch.multiple("spillway._consuming.dispatch", time=clock, MAX_CHECK_INTERVAL=0.005, CLAIM_LINGER=0)
+        )
+        self.enterContext(
+            patch.multiple("spillway._consuming.claims", time=clock, MAX_EXTEND_TICK=0.005, ACK_WAIT_BUSY=0)
+        )
 
     async def add(self, name: str, count: int = 0, weight: int | None = None, **config: object) -> None:
         topic = f"{self.topic}.{name}"

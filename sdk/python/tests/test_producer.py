@@ -53,7 +53,7 @@ class Producing:
         sleep = self.enterContext(patch.object(self.client._runtime, "sleep"))
         await self.result(self.producer(linger=0).send("b"))
         sleep.assert_not_called()
-        with patch("spillway.batches.time") as clock, patch("spillway.sender.time", clock):
+        with patch("spillway._sending.batches.time") as clock, patch("spillway._sending.sender.time", clock):
             clock.monotonic.return_value = 0
             await self.result(self.producer().send("c"))
         sleep.assert_called_once_with(1)
@@ -158,7 +158,7 @@ class Producing:
 
     async def test_failure_beyond_the_tracked_ones_is_reported(self) -> None:
         producer = self.producer()
-        with patch("spillway.ledger.TRACKED_BYTES", 0), self.assertLogs("spillway"):
+        with patch("spillway._sending.ledger.TRACKED_BYTES", 0), self.assertLogs("spillway"):
             await self.until(producer.send("a", ttl=-1).done)
         with self.assertRaisesRegex(SpillwayError, "ttl"):
             await Awaited(producer).flush()
@@ -255,7 +255,7 @@ class Producing:
         await self.result(self.producer().send(body))
         await self.fill()
         self.client = self.connect(ENDPOINT, sign=lambda _, url, __: {"X-Fault": "by-reference" * ("/claims" in url)})
-        self.enterContext(patch("spillway.bodies.MEMORY_BYTES", 0))
+        self.enterContext(patch("spillway._bodies.bodies.MEMORY_BYTES", 0))
         self.enterContext(patch("tempfile.tempdir", os.devnull))  # no file can be created there
         with self.assertLogs("spillway"):
             await self.consume(lambda message: asyncio.sleep(0, received.append(message.body)))
@@ -296,7 +296,7 @@ class AsyncProducing(AsyncProducing):
         self.assertEqual([message.body for message in await self.read_all()], [b"a", b"b"])
 
     async def test_ready_waits_while_the_buffer_is_full(self) -> None:
-        with patch("spillway.producer.BUFFER_BYTES", 1000):
+        with patch("spillway._sending.producer.BUFFER_BYTES", 1000):
             producer = self.producer()
             sent = producer.send("a")
             await producer.ready()

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
-from spillway.base import Call
-from spillway.deliveries import Delivery
-from spillway.encoding import encode_request
+from spillway._api.base import Call
+from spillway._handling.deliveries import Delivery
+from spillway._handling.progress import Reporter
+from spillway._values.encoding import encode_request
 from spillway.errors import new_error
-from spillway.progress import Reporter
 from spillway.testing import make_message
 
 SERVER, LAMBDA = frozenset({"jobs", "cancel-poll"}), frozenset({"jobs"})
@@ -26,8 +26,10 @@ class Reports(unittest.TestCase):
         self.requests: list[tuple[float, Any]] = []
         self.results: dict[str, Any] = {}
         self.failures = 0
-        self.enterContext(patch("spillway.progress.time", SimpleNamespace(monotonic=lambda: self.now, sleep=id)))
-        self.enterContext(patch("spillway.progress.start_thread"))
+        self.enterContext(
+            patch("spillway._handling.progress.time", SimpleNamespace(monotonic=lambda: self.now, sleep=id))
+        )
+        self.enterContext(patch("spillway._handling.progress.start_thread"))
         self.reporter = Reporter(self, "/v1/topics/t/subscriptions/workers", set())
 
     async def _attempt(self, call: Call) -> tuple[Any, None]:

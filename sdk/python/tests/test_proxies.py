@@ -12,7 +12,7 @@ from typing import Any
 from unittest.mock import patch
 
 import spillway
-from spillway.base import was_not_sent
+from spillway._api.base import was_not_sent
 from support import ENDPOINT, Awaited, both_flavors, self_signed
 
 Handshake = Callable[[StreamReader, StreamWriter], Awaitable[int | None]]  # returns the port to connect to
@@ -137,7 +137,7 @@ class Proxies:
             admin = self.through(prefix + await self.tunnel(handshake), "https://127.0.0.1:1")
             with (
                 self.subTest(cause),
-                patch("spillway.connections.MAX_CONNECT_TIMEOUT", timeout),
+                patch("spillway._http.connections.MAX_CONNECT_TIMEOUT", timeout),
                 self.assertRaisesRegex(spillway.UnavailableError, f"^(?!.*secret).*the proxy .*: {cause}") as caught,
             ):
                 await admin.get_topic(self.topic)

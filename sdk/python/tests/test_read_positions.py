@@ -9,7 +9,7 @@ from threading import Event, main_thread
 from typing import Any
 
 from spillway import Client, DroppedError, Message, RewoundError, SpillwayError, aread, read
-from spillway.positions import PagePositions, parse_position
+from spillway._reading.positions import PagePositions, parse_position
 from support import Awaited, Proxy, Reply, both_flavors, json_reply
 
 VECTORS = json.loads((Path(__file__).resolve().parents[2] / "testdata/read-positions.json").read_text())

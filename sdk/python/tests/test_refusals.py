@@ -6,7 +6,7 @@ import unittest
 from pathlib import Path
 
 from spillway import InvalidArgumentError
-from spillway.key_rule import key_in_body
+from spillway._sending.key_rule import key_in_body
 from support import both_flavors
 
 CASES = json.loads((Path(__file__).resolve().parents[2] / "testdata/partition-keys.json").read_bytes())

@@ -25,10 +25,10 @@ from spillway import (
     Source,
     UnavailableError,
 )
-from spillway.results import ResultEncoder
-from spillway.runtime import run_blocking
+from spillway._handling.results import ResultEncoder
+from spillway._runtime import run_blocking
+from spillway._telemetry.trace_context import handled
 from spillway.testing import make_message, run_handler
-from spillway.trace_context import handled
 from support import Awaited, Reply, both_flavors, s3_failure
 
 MIB = 1 << 20
@@ -103,16 +103,16 @@ class ConsumerResults(ResultSupport, TriggerSupport):
 
     async def test_results_share_a_request(self) -> None:
         self.assume_fast_handlers()
-        self.enterContext(patch("spillway.claims.ACK_WAIT_BUSY", 600))
+        self.enterContext(patch("spillway._consuming.claims.ACK_WAIT_BUSY", 600))
         await self.jobs(*"abcdefgh")
         await self.consume(echo)
         self.assertEqual([len(ack["results"]) for ack in self.proxy.bodies("ack")], [8])
 
     async def test_result_waits_neither_for_a_claim_nor_for_a_slow_handler(self) -> None:
         self.assume_fast_handlers()
-        self.enterContext(patch("spillway.claims.ACK_WAIT_BUSY", 600))
+        self.enterContext(patch("spillway._consuming.claims.ACK_WAIT_BUSY", 600))
         self.enterContext(
-            patch("spillway.dispatch.Dispatcher._needs_messages", lambda _: not self.proxy.bodies("claims"))
+            patch("spillway._consuming.dispatch.Dispatcher._needs_messages", lambda _: not self.proxy.bodies("claims"))
         )
         await self.jobs("quick", "slow")
 
@@ -126,7 +126,7 @@ class ConsumerResults(ResultSupport, TriggerSupport):
 
     async def test_claim_does_not_wait_for_handlers_that_return_results(self) -> None:
         self.assume_fast_handlers()
-        self.enterContext(patch("spillway.dispatch.CLAIM_LINGER", 600))
+        self.enterContext(patch("spillway._consuming.dispatch.CLAIM_LINGER", 600))
         await self.jobs("quick", "slow", "next")
         started = []
 
@@ -187,7 +187,7 @@ class ConsumerResults(ResultSupport, TriggerSupport):
     async def test_timeout_does_not_limit_the_upload(self) -> None:
         await self.jobs("a")
         advance, checks = self.inject_clock(), []
-        check = patch("spillway.claims.Claims.expire_claims", lambda *_: checks.append(None))
+        check = patch("spillway._consuming.claims.Claims.expire_claims", lambda *_: checks.append(None))
 
         def slow_put(*_: object) -> None:
             advance(100)
@@ -336,7 +336,7 @@ class ConsumerResults(ResultSupport, TriggerSupport):
     async def test_late_ack_keeps_its_result_and_precedes_the_next_claim(self) -> None:
         await self.jobs("a")
         advance = self.inject_clock()
-        self.enterContext(patch("spillway.claims.Claims.extend_loop"))  # as if it could not run
+        self.enterContext(patch("spillway._consuming.claims.Claims.extend_loop"))  # as if it could not run
         self.proxy.intercept = lambda *_: (502, {}, b"") if len(self.proxy.bodies("ack")) == 1 else None
 
         async def handle(message: Message) -> Result:

@@ -14,8 +14,8 @@ from urllib.parse import parse_qsl
 
 from programs import ProgramTest
 from spillway import AuthError, InvalidArgumentError, NotFoundError, SpillwayError, WaitTimeoutError
-from spillway.runtime import in_thread
-from spillway.waiter import MAX_IDS_BYTES, Waiter
+from spillway._jobs.waiter import MAX_IDS_BYTES, Waiter
+from spillway._runtime import in_thread
 from support import ProxyHandler, Reply, api_failure, both_flavors, json_reply
 
 FINISHED = {"state": "finished"}
@@ -177,7 +177,7 @@ class SharedWaits:
         await self.assert_ended_after(3)
 
     async def test_full_request_that_is_not_due_is_not_sent(self) -> None:
-        self.enterContext(patch("spillway.waiter.MAX_IDS", 2))
+        self.enterContext(patch("spillway._jobs.waiter.MAX_IDS", 2))
         waits = await self.wait_together("a", "b")
         (await self.next_request()).respond(retry_after=600)
         await self.until(lambda: self.waiters()[0]._idle)
@@ -189,7 +189,7 @@ class SharedWaits:
         await self.assert_ended_after(2)
 
     async def test_busy_callers_share_a_request_and_a_lone_one_never_pauses(self) -> None:
-        self.enterContext(patch("spillway.waiter.GAP_PER_REQUEST", 600))
+        self.enterContext(patch("spillway._jobs.waiter.GAP_PER_REQUEST", 600))
         waits = [self.wait("a")]
         first = await self.next_request()
         for id in "bc":
@@ -254,7 +254,7 @@ class SharedWaits:
                 await self.assert_ended_after(1)
 
     async def test_request_that_hangs_delays_no_timeout_and_is_aborted(self) -> None:
-        self.enterContext(patch.multiple("spillway.waiter", LAST_CHECK_TIMEOUT=1, MIN_ATTEMPT_TIMEOUT=600))
+        self.enterContext(patch.multiple("spillway._jobs.waiter", LAST_CHECK_TIMEOUT=1, MIN_ATTEMPT_TIMEOUT=600))
         with self.assertNoLogs("spillway"):
             waiting = self.wait("a", 0)
             held = await self.next_request()

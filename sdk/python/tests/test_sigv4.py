@@ -12,9 +12,9 @@ from unittest.mock import patch
 from botocore.credentials import RefreshableCredentials
 
 from spillway import AsyncClient, Client, Consumer, Credentials, Producer, SigV4, SpillwayError
-from spillway.base import BaseClient
-from spillway.http1 import Request
-from spillway.urls import split_url
+from spillway._api.base import BaseClient
+from spillway._http.http1 import Request
+from spillway._http.urls import split_url
 
 PROXY = os.environ["SPILLWAY_IAM_ENDPOINT"]
 FUNCTION_URL = "https://abc.lambda-url.eu-north-1.on.aws/"

@@ -7,14 +7,14 @@ from contextvars import ContextVar
 from unittest.mock import patch
 
 from programs import ProgramTest
-from spillway.spare_threads import Spare, end_spares, run_in_thread, spares
+from spillway._http.spare_threads import Spare, end_spares, run_in_thread, spares
 
 variable = ContextVar("variable", default="unset")
 
 
 class SpareThreads(unittest.TestCase):
     def setUp(self) -> None:
-        self.enterContext(patch("spillway.spare_threads.SPARE_SECONDS", 60))
+        self.enterContext(patch("spillway._http.spare_threads.SPARE_SECONDS", 60))
         self.addCleanup(end_spares)
         self.threads: queue.SimpleQueue[threading.Thread] = queue.SimpleQueue()
         self.waiting, self.values = spares[self.id(), True], []
@@ -48,7 +48,7 @@ class SpareThreads(unittest.TestCase):
         self.until_spare(busy)
 
     def test_thread_ends_without_work_and_then_refuses_it(self) -> None:
-        with patch("spillway.spare_threads.SPARE_SECONDS", 0):
+        with patch("spillway._http.spare_threads.SPARE_SECONDS", 0):
             thread = self.run_work()
             thread.join(60)
             self.assertEqual((thread.is_alive(), len(self.waiting)), (False, 0))
@@ -65,7 +65,7 @@ class Processes(ProgramTest):
     def test_round_trips_start_no_threads_and_leave_none_to_a_fork(self) -> None:
         result = self.run_program("""
             import time, warnings
-            from spillway import spare_threads
+            from spillway._http import spare_threads
             warnings.simplefilter("error", DeprecationWarning)
             spare_threads.SPARE_SECONDS = 60
             jobs = connect(Client).job_queue(topic + ".jobs")

@@ -147,7 +147,9 @@ class SpillwayTest(unittest.TestCase):
         self.client.call("POST", f"{self.path}/seal")
 
         self.faults = {"claims": ["gateway"], "ack": ["gateway", "lose"]}
-        with patch("spillway.claims.ACK_WAIT_BUSY", 600):  # otherwise the number of requests depends on the speed
+        with patch(
+            "spillway._consuming.claims.ACK_WAIT_BUSY", 600
+        ):  # otherwise the number of requests depends on the speed
             self.assertEqual(self.consume_all(max_messages=10_000), [(body.encode(), 1) for body in bodies])
         self.assertLess(len(self.requests["ack"]), 100)
 
@@ -244,17 +246,17 @@ class SpillwayTest(unittest.TestCase):
             return {}
 
         Producer(self.client, self.topic).send("a").result()
-        with patch("spillway.messages.START_GRACE", 600), self.assertNoLogs("spillway"):
+        with patch("spillway._reading.messages.START_GRACE", 600), self.assertNoLogs("spillway"):
             self.assertEqual(list(read(replace(self.client, sign=truncate_before_read), self.topic)), [])
         self.produce_and_seal(["b"])
-        with patch("spillway.messages.START_GRACE", 0), self.assertLogs("spillway"):  # a late first read
+        with patch("spillway._reading.messages.START_GRACE", 0), self.assertLogs("spillway"):  # a late first read
             self.assertEqual(list(read(replace(self.client, sign=truncate_before_read), self.topic)), [])
 
     def test_message_that_expires_while_it_waits_is_released_unhandled(self) -> None:
         self.enterContext(patch("time.time", lambda: 0))  # the local clock is wrong
-        self.enterContext(patch("spillway.claim_size.ClaimSizer.lookahead", return_value=10))
-        self.enterContext(patch("spillway.claim_size.MAX_HORIZON", 600))
-        clock = self.enterContext(patch("spillway.claims.time"))
+        self.enterContext(patch("spillway._consuming.claim_size.ClaimSizer.lookahead", return_value=10))
+        self.enterContext(patch("spillway._consuming.claim_size.MAX_HORIZON", 600))
+        clock = self.enterContext(patch("spillway._consuming.claims.time"))
         clock.monotonic.side_effect = time.monotonic
         self.client.create_subscription(self.topic, "s", visibility_timeout=600)
         with Producer(self.client, self.topic) as producer:

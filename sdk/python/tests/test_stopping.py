@@ -57,14 +57,14 @@ class Stopping:
 
     async def test_stop_during_a_hanging_claim(self) -> None:
         await self.fill("a")
-        self.enterContext(patch("spillway.supervisor.STOP_TIMEOUT", 0.05))
+        self.enterContext(patch("spillway._consuming.supervisor.STOP_TIMEOUT", 0.05))
         self.break_server("claims", hang=True)
         await self.stop_at("claims")
         self.assertEqual(self.count("claims"), 1)
 
     async def test_stop_during_a_hanging_claim_in_a_backlog(self) -> None:
         await self.fill("a", "b")
-        self.enterContext(patch("spillway.supervisor.STOP_TIMEOUT", 0.05))
+        self.enterContext(patch("spillway._consuming.supervisor.STOP_TIMEOUT", 0.05))
         with self.assertLogs("spillway") as logs:
             async with self.running(
                 lambda _: asyncio.sleep(0, self.break_server("claims", "ack", hang=True)), drain_timeout=30
@@ -101,7 +101,7 @@ class Stopping:
 
     async def test_drain_timeout_cancels_a_handler_and_releases_its_message(self) -> None:
         await self.fill("a")
-        self.enterContext(patch("spillway.supervisor.CANCEL_GRACE", 600))
+        self.enterContext(patch("spillway._consuming.supervisor.CANCEL_GRACE", 600))
 
         async def handle(message: Message) -> None:
             consumer.stop()
@@ -115,7 +115,7 @@ class Stopping:
 
     async def test_stop_leaves_a_hung_handler_behind(self) -> None:
         await self.fill("a")
-        self.enterContext(patch("spillway.supervisor.CANCEL_GRACE", 0))
+        self.enterContext(patch("spillway._consuming.supervisor.CANCEL_GRACE", 0))
         handler = self.hanging_handler()
         with self.assertLogs("spillway") as logs:
             async with self.running(handler, drain_timeout=0):
@@ -135,7 +135,7 @@ class Stopping:
                 await self.client._runtime.sleep(0.01)
 
         self.addCleanup(downloading.clear)
-        self.enterContext(patch("spillway.received.download", download))
+        self.enterContext(patch("spillway._handling.received.download", download))
         consumer = self.consumer(lambda _: self.fail("no handler may run"))
         running = asyncio.create_task(Awaited(consumer).run())
         await self.until(downloading.is_set)
@@ -146,7 +146,7 @@ class Stopping:
     async def give_up(self, hang: bool) -> None:
         await self.fill("a", "b", "c", "d")
         self.assume_fast_handlers()
-        self.enterContext(patch("spillway.supervisor.STOP_TIMEOUT", 0.2))
+        self.enterContext(patch("spillway._consuming.supervisor.STOP_TIMEOUT", 0.2))
         self.break_server("ack", "release", "extend", hang=hang)
         handled = []
 
@@ -170,7 +170,7 @@ class Stopping:
     async def test_deadline_starts_when_the_handlers_have_finished(self) -> None:
         await self.fill("a")
         self.client, skipped = self.connect(ENDPOINT), []
-        clock = self.enterContext(patch("spillway.supervisor.time"))
+        clock = self.enterContext(patch("spillway._consuming.supervisor.time"))
         clock.monotonic.side_effect = lambda: sum(skipped)
 
         async def handle(_: Message) -> None:

@@ -48,7 +48,7 @@ class Throttling:
             ("retries are refused", refusal(0), [a, ThrottledError]),
             ("stored message is throttled", partial(THROTTLED, b), [a, b]),
         ]:
-            with self.subTest(name), patch("spillway.producer.log"):
+            with self.subTest(name), patch("spillway._sending.producer.log"):
                 # The last wait exceeds retry_for, so the producer gives up.
                 self.script("messages", partial(a, THROTTLED), second, refusal(600))
                 producer = self.producer(linger=60)

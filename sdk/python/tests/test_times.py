@@ -9,7 +9,7 @@ from typing import TypeAliasType, get_args, get_type_hints, is_typeddict
 
 import spillway
 from spillway import ConflictError, Message, aread, read, testing
-from spillway.futures import SendFuture
+from spillway._sending.futures import SendFuture
 from support import Awaited, both_flavors
 
 MINUTE = timedelta(minutes=1)

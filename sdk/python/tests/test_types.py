@@ -9,7 +9,7 @@ import httpx
 import yaml
 
 from spillway import Sent
-from spillway.batches import MessageOptions
+from spillway._sending.batches import MessageOptions
 from support import ENDPOINT, TOKEN
 
 Schema = dict[str, Any]

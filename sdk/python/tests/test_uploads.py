@@ -20,13 +20,13 @@ import httpx
 from google_crc32c import value as crc32c
 
 from spillway import Client, InvalidArgumentError, SpillwayError
-from spillway.crc32c import format_checksum
+from spillway._bodies.crc32c import format_checksum
+from spillway._bodies.transfer_slots import MAX_PARALLEL, TransferSlots
+from spillway._bodies.transfers import Transfer
+from spillway._http.http1 import Request, ResponseReader
+from spillway._http.network import Stream
+from spillway._runtime import start_thread
 from spillway.errors import new_error
-from spillway.http1 import Request, ResponseReader
-from spillway.network import Stream
-from spillway.runtime import start_thread
-from spillway.transfer_slots import MAX_PARALLEL, TransferSlots
-from spillway.transfers import Transfer
 from support import ENDPOINT, Awaited, ProxyHandler, Reply, api_failure, both_flavors, flip_bit, json_reply, s3_failure
 
 PART = 8 << 20
@@ -141,8 +141,8 @@ class Uploading:
                 request.timeout = 0.01 if len(waits) < 3 else request.timeout
             return ResponseReader(stream, request)
 
-        self.enterContext(patch("spillway.http1.ResponseReader", record))
-        clock = self.enterContext(patch("spillway.uploads.time"))
+        self.enterContext(patch("spillway._http.http1.ResponseReader", record))
+        clock = self.enterContext(patch("spillway._bodies.uploads.time"))
         clock.monotonic.side_effect = [0, 7, 0, 7, 0, 1000]  # the start and the end of sending, for each attempt
         silent = iter([True, True])
         self.proxy.relay_objects("PUT", lambda *_: (500, {}, b"") if next(silent, False) and proceed.wait(60) else None)
@@ -293,7 +293,7 @@ class RetryPeriodTest(unittest.TestCase):
             raise new_error("no_answer", "reset", retryable=True)
 
         clock = SimpleNamespace(monotonic=lambda: sum(times))
-        with patch("spillway.transfers.time", clock), patch.object(transfer, "wait_for_any"):
+        with patch("spillway._bodies.transfers.time", clock), patch.object(transfer, "wait_for_any"):
             self.assertRaises(SpillwayError, transfer.retry, attempt)
         return len(times)
 

@@ -84,7 +84,7 @@ class Waiting:
     async def test_wait_outlasts_long_polls_and_outages(self) -> None:
         await self.subscribe()
         id = await self.send("good")
-        self.enterContext(patch("spillway.waiter.MAX_WAIT", 0.01))
+        self.enterContext(patch("spillway._jobs.waiter.MAX_WAIT", 0.01))
         self.proxy.intercept = lambda action, _: (
             (502, {}, b"") if action == "wait" and len(self.lookups()) <= 2 else None
         )

@@ -16,8 +16,8 @@ from fastapi import FastAPI
 from trigger_support import KEY, SECRET, TriggerSupport, attempt_of, signed
 
 from spillway import DeadLetter, Message, Postpone, Retry, SpillwayError, Webhook
+from spillway._triggers.web import MAX_BODY_BYTES
 from spillway.types import Json
-from spillway.web import MAX_BODY_BYTES
 from support import both_flavors
 
 OTHER_SECRET = "whsec_" + "A" * 32
@@ -285,7 +285,7 @@ class Webhooks(TriggerSupport):
         webhook = self.webhook(handler)
         await self.post(webhook, event)
         await self.until(lambda: handler.messages)
-        with patch("spillway.webhook.CANCEL_GRACE", 0.05), self.assertLogs("spillway") as logs:
+        with patch("spillway._triggers.webhook.CANCEL_GRACE", 0.05), self.assertLogs("spillway") as logs:
             await webhook.astop()
         self.assertIn("is left running", logs.output[-1])
         self.assertEqual(attempt_of(await self.next_event()), 1)

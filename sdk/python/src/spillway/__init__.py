@@ -1,9 +1,28 @@
 """The Python client for Spillway. Pass a duration as seconds or a timedelta, and a time as an aware datetime."""
 
-from .batches import Sent
+from ._api.sigv4 import Credentials, SigV4
+from ._bodies.streams import AsyncReader
+from ._bodies.uploads import UploadedObject
+from ._consuming.consumer import AsyncConsumer, AsyncHandler, AsyncMiddleware, Consumer, Handler, Middleware
+from ._consuming.health import Health
+from ._consuming.priority import AsyncPriorityConsumer, PriorityConsumer, Source, SourceError
+from ._handling.outcomes import DeadLetter, Postpone, Retry
+from ._handling.received import Message
+from ._handling.results import Result
+from ._jobs.job_handles import AsyncJob, CancelResult, Job, RetryResult
+from ._jobs.job_queues import AsyncJobQueue, AsyncWorker, JobQueue, Worker
+from ._jobs.jobs import JobReference
+from ._jobs.waiting import JobResult, JobStatus
+from ._reading.messages import AsyncLogReader, DroppedError, LogReader, RewoundError, aread, read
+from ._sending.batches import Sent
+from ._sending.delayed import DelayedMessage, EditResult
+from ._sending.producer import AsyncProducer, Producer
+from ._sending.sending import PresignedUpload
+from ._triggers.events import InvalidEventError
+from ._triggers.lambda_handler import LambdaHandler
+from ._triggers.web import WebhookResponse
+from ._triggers.webhook import Webhook
 from .client import AsyncClient, Client
-from .consumer import AsyncConsumer, AsyncHandler, AsyncMiddleware, Consumer, Handler, Middleware
-from .delayed import DelayedMessage, EditResult
 from .errors import (
     AuthError,
     CertificateError,
@@ -20,25 +39,6 @@ from .errors import (
     WaitTimeoutError,
     WrongDeploymentError,
 )
-from .events import InvalidEventError
-from .health import Health
-from .job_handles import AsyncJob, CancelResult, Job, RetryResult
-from .job_queues import AsyncJobQueue, AsyncWorker, JobQueue, Worker
-from .jobs import JobReference
-from .lambda_handler import LambdaHandler
-from .messages import AsyncLogReader, DroppedError, LogReader, RewoundError, aread, read
-from .outcomes import DeadLetter, Postpone, Retry
-from .priority import AsyncPriorityConsumer, PriorityConsumer, Source, SourceError
-from .producer import AsyncProducer, Producer
-from .received import Message
-from .results import Result
-from .sending import PresignedUpload
-from .sigv4 import Credentials, SigV4
-from .streams import AsyncReader
-from .uploads import UploadedObject
-from .waiting import JobResult, JobStatus
-from .web import WebhookResponse
-from .webhook import Webhook
 
 __all__ = [
     "AsyncClient",

@@ -2,11 +2,11 @@
 
 from typing import Unpack
 
-from . import api_calls
+from ._api import api_calls
+from ._jobs.job_queue_settings import JobQueueSettings, open_job_queue
+from ._jobs.job_queues import AsyncJobQueue, JobQueue
+from ._runtime import run_blocking
 from .errors import SpillwayError
-from .job_queue_settings import JobQueueSettings, open_job_queue
-from .job_queues import AsyncJobQueue, JobQueue
-from .runtime import run_blocking
 from .types import Json, Position
 
 __all__ = ["AsyncClient", "Client", "Json", "Position", "SpillwayError"]

@@ -9,14 +9,14 @@ from datetime import UTC, datetime, timedelta
 from json import loads
 from typing import Any, Literal, TypedDict, Unpack
 
-from .base import log
-from .encoding import encode_json, encode_progress, validate_headers, validate_key, validate_seconds, wrong_type
-from .middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware
-from .outcomes import NotRunError, release_for
-from .received import PROGRESS_HEADER, Message
-from .results import NO_JSON, Result, result_of
-from .runtime import run_blocking
-from .times import to_seconds
+from ._api.base import log
+from ._handling.middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware
+from ._handling.outcomes import NotRunError, release_for
+from ._handling.received import PROGRESS_HEADER, Message
+from ._handling.results import NO_JSON, Result, result_of
+from ._runtime import run_blocking
+from ._values.encoding import encode_json, encode_progress, validate_headers, validate_key, validate_seconds, wrong_type
+from ._values.times import to_seconds
 
 __all__ = ["Outcome", "RetryOptions", "arun_handler", "cancel_job", "make_message", "run_handler"]
 

@@ -1,0 +1,1 @@
+"""The client's options, credentials and addresses, and its typed calls."""

@@ -1,0 +1,1 @@
+"""Consumers, which claim messages and pass them to handlers."""

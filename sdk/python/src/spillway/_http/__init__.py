@@ -1,0 +1,1 @@
+"""Sending one HTTP request, from a thread or with asyncio."""

@@ -1,0 +1,1 @@
+"""Job queues, submitted jobs, and the waits for their results."""

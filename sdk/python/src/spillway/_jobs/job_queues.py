@@ -1,0 +1,163 @@
+"""Job queues: opening one, submitting jobs to it, and running its workers."""
+
+import threading
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any, Self, TypedDict, Unpack, cast
+
+from .._api.api_calls import AsyncClient, Client
+from .._api.base import BaseClient, route
+from .._bodies.sources import Body, is_body
+from .._consuming.consumer import AsyncConsumer, BaseConsumer, Consumer
+from .._handling.middleware import AsyncHandler, AsyncMiddleware, Handler, Middleware
+from .._runtime import run_blocking
+from .._sending.batches import Options, Sent
+from .._sending.producer import AsyncProducer, Producer
+from .._values.encoding import JsonDefault, encode_json
+from ..types import JobQueueStatus, Json
+from .job_handles import AsyncJob, Job
+
+
+class WorkerOptions(TypedDict, total=False):
+    """The options of a consumer, and `handle_signals`."""
+
+    concurrency: int
+    max_messages: int
+    wait: float | timedelta | None
+    timeout: float | timedelta | None
+    drain_timeout: float | timedelta | None
+    default_backoff: bool
+    stack_traces: bool
+    download: bool
+    handle_signals: bool
+
+
+@dataclass(kw_only=True)
+class BaseWorker(BaseConsumer):
+    handle_signals: bool = True
+    """Whether `run` calls `stop_on_signals` if it runs in the main thread, unless the application has called that."""
+
+    def stop_on_signals(self, *signals: int) -> None:
+        super().stop_on_signals(*signals)
+        self.handle_signals = False
+
+    def _before_run(self) -> None:
+        if self.handle_signals and threading.current_thread() is threading.main_thread():
+            self.stop_on_signals()
+
+
+@dataclass
+class Worker(BaseWorker, Consumer):
+    """A Consumer of a job queue, which stops gracefully on SIGTERM and Ctrl-C."""
+
+    def run(self) -> None:
+        self._before_run()
+        super().run()
+
+
+@dataclass
+class AsyncWorker(BaseWorker, AsyncConsumer):
+    """Works like Worker, with asyncio."""
+
+    async def run(self) -> None:
+        self._before_run()
+        await super().run()
+
+
+class BaseJobQueue[C: BaseClient]:
+    def __init__(self, client: C, opened: Json) -> None:
+        self._client, self._opened = client, opened
+        self.name: str = opened["name"]
+        self.subscription: str = opened["subscription"]
+        """The workers' subscription, which a trigger or a PriorityConsumer needs."""
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.name!r})"
+
+    def __reduce__(self) -> tuple[type[Self], tuple[C, Json]]:
+        """Leaves out the producer, so that a queue can be passed to another process."""
+        return type(self), (self._client, self._opened)
+
+    async def _status(self) -> JobQueueStatus:
+        return cast(JobQueueStatus, await self._client._call("GET", f"{route(self.name)}/job-queue"))
+
+
+class JobQueue(BaseJobQueue[Client]):
+    """What `Client.job_queue` returns. It is safe to share between threads, whose submits then share requests."""
+
+    def __init__(self, client: Client, opened: Json) -> None:
+        super().__init__(client, opened)
+        self._producer = Producer(client, self.name)
+
+    def submit(self, body: object, *, key: str | bytes = b"", **options: Unpack[Options]) -> Job:
+        """Sends a job, and returns once it is stored. The options are those of `Producer.send`.
+
+        Text, bytes, a Path or a binary file is the body. Any other value is encoded as by `submit_json`.
+        """
+        sent = self._producer.send(as_body(body), key=key, **options).result()
+        return Job(self._client, self._opened, id_of(sent), duplicate=sent.get("duplicate", False))
+
+    def submit_json(
+        self, value: object, *, key: str | bytes = b"", default: JsonDefault | None = None, **options: Unpack[Options]
+    ) -> Job:
+        """Submits a value encoded as by `Producer.send_json`."""
+        return self.submit(encode_json(value, default), key=key, **options)
+
+    def job(self, id: str) -> Job:
+        """Returns the job with the `id` that submitting it gave. It sends no request."""
+        return Job(self._client, self._opened, id)
+
+    def status(self) -> JobQueueStatus:
+        """Returns the queue's state, and counts its jobs."""
+        return run_blocking(self._status())
+
+    def worker(
+        self, handler: Handler, *, middleware: Sequence[Middleware] = (), **options: Unpack[WorkerOptions]
+    ) -> Worker:
+        """Returns a Consumer of the jobs. Call its `run`. What the handler returns is the job's result."""
+        return Worker(self._client, self.name, self.subscription, handler, middleware=middleware, **options)
+
+
+class AsyncJobQueue(BaseJobQueue[AsyncClient]):
+    """Works like JobQueue, with asyncio. Several event loops can share it."""
+
+    def __init__(self, client: AsyncClient, opened: Json) -> None:
+        super().__init__(client, opened)
+        self._local = threading.local()  # an AsyncProducer serves one running event loop
+
+    async def submit(self, body: object, *, key: str | bytes = b"", **options: Unpack[Options]) -> AsyncJob:
+        """Works like `JobQueue.submit`. Cancelling the call does not withdraw the job."""
+        if not hasattr(self._local, "producer"):
+            self._local.producer = AsyncProducer(self._client, self.name)
+        sent: Sent = await self._local.producer.send(as_body(body), key=key, **options)
+        return AsyncJob(self._client, self._opened, id_of(sent), duplicate=sent.get("duplicate", False))
+
+    async def submit_json(
+        self, value: object, *, key: str | bytes = b"", default: JsonDefault | None = None, **options: Unpack[Options]
+    ) -> AsyncJob:
+        """Submits a value encoded as by `Producer.send_json`."""
+        return await self.submit(encode_json(value, default), key=key, **options)
+
+    def job(self, id: str) -> AsyncJob:
+        """Returns the job with the `id` that submitting it gave. It sends no request."""
+        return AsyncJob(self._client, self._opened, id)
+
+    async def status(self) -> JobQueueStatus:
+        """Returns the queue's state, and counts its jobs."""
+        return await self._status()
+
+    def worker(
+        self, handler: AsyncHandler, *, middleware: Sequence[AsyncMiddleware] = (), **options: Unpack[WorkerOptions]
+    ) -> AsyncWorker:
+        """Returns an AsyncConsumer of the jobs. Await its `run`. What the handler returns is the job's result."""
+        return AsyncWorker(self._client, self.name, self.subscription, handler, middleware=middleware, **options)
+
+
+def as_body(value: Any) -> Body:  # noqa: ANN401
+    """Leaves None, and files of any kind, to the validation of `send`."""
+    return value if value is None or is_body(value) or hasattr(value, "read") else encode_json(value)
+
+
+def id_of(sent: Sent) -> str:
+    return sent.get("delayed_id") or sent["id"]

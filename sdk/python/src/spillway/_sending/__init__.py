@@ -1,0 +1,1 @@
+"""Producers, and the calls that send a single message."""

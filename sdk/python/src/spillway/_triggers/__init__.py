@@ -1,0 +1,1 @@
+"""The targets of triggers: Lambda functions and webhooks."""

@@ -1,0 +1,49 @@
+"""Running a handler as the AWS Lambda function of a trigger."""
+
+import asyncio
+import threading
+import weakref
+
+from .._runtime import Work, run_blocking
+from ..types import Json
+from .events import parse_event
+from .handler_calls import Deadline
+from .target import BatchRun, JobRun, Target
+
+
+class LambdaHandler(Target):
+    """Turns a handler into a Lambda function for a trigger of either mode: `lambda_handler = LambdaHandler(handle)`.
+
+    The handler runs in the invocation's own thread, so one that ignores `message.cancelled` ends with the function's
+    timeout, instead of resuming during a later invocation. An async handler has the same event loop in all invocations.
+    """
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self._local = threading.local()
+
+    def __call__(self, event: object, context: object = None) -> Json:
+        """Handles an event, and returns its `batchItemFailures`, and `spillwayResults` if there are any.
+
+        Raises InvalidEventError for any other event, and SpillwayError if a job cannot be started or settled.
+        """
+        remaining_millis = getattr(context, "get_remaining_time_in_millis", None)
+        deadline = Deadline.after(remaining_millis() / 1000) if remaining_millis else Deadline()
+        records = parse_event(event)
+        if not records[0].job_timeout:
+            return self._complete(BatchRun(self, records, deadline).run())
+        job = JobRun(self, records[0], deadline)
+        if job.start(retry_until=deadline.cancel_at):
+            error = self._complete(job.run())
+            if failure := job.finish(error):
+                raise failure
+        return {"batchItemFailures": []}
+
+    def _complete[T](self, work: Work[T]) -> T:
+        if not self._is_async:
+            return run_blocking(work)
+        if not hasattr(self._local, "loop"):  # it stays open, because the application's connections belong to it
+            self._local.loop = asyncio.new_event_loop()
+            weakref.finalize(self, self._local.loop.close).atexit = False
+        loop: asyncio.AbstractEventLoop = self._local.loop
+        return loop.run_until_complete(work)

@@ -1,0 +1,421 @@
+"""What LambdaHandler and Webhook share: running a synchronous trigger's batch, or an asynchronous trigger's job."""
+
+import inspect
+import math
+import os
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager
+from dataclasses import KW_ONLY, dataclass
+from functools import partial
+from threading import Event
+from typing import Any
+
+from .._api.base import ThreadedView, backoff_delays, log, names_in, subscription_route
+from .._bodies.downloads import Origin
+from .._bodies.sources import INLINE_BYTES
+from .._consuming.claims import EXCUSE_INTERVAL, Settler
+from .._consuming.health import RequestStatus
+from .._handling.attempts import Backoff, Invoke, NewEncoder, report_failure
+from .._handling.deliveries import JOBS, Delivery
+from .._handling.isolation import ISOLATION_TICK, RUNS_ALONE, isolation, wait_a_tick
+from .._handling.middleware import AsyncChain, AsyncMiddleware, Chain, Handler, Middleware
+from .._handling.outcomes import (
+    INTERRUPTED,
+    LAST_ATTEMPT,
+    UNHANDLED,
+    DeadLetter,
+    Postpone,
+    Release,
+    Retry,
+    reason_of,
+    unwrap,
+)
+from .._handling.progress import Reporter, flush_progress
+from .._handling.result_acks import ENDED_CODES, REQUEST_BYTES, is_refusal, result_size, warn_blocked
+from .._handling.results import EncodedResult, ResultEncoder
+from .._handling.workers import StoppedError
+from .._jobs.jobs import JobReference, StartedJob, start_job
+from .._runtime import new_lock, start_or_call, wait_blocking, wait_in_loop
+from .._telemetry.tracing import Telemetry
+from .._values.encoding import wrong_type
+from ..client import AsyncClient, Client
+from ..errors import RESULT_TOPIC_UNAVAILABLE, SpillwayError, new_error
+from ..types import Json
+from .events import Record
+from .handler_calls import SET_ADDRESS, Deadline, HandlerCall, Watchdog
+
+BATCH_RELEASE_TIMEOUT = 5  # the trigger waits for the response meanwhile
+BATCH_ISOLATION_WAIT = 5  # waiting to be alone uses up the trigger's timeout, which nothing can extend
+FUNCTION_RETRY_PERIOD = 20  # a function pays for waiting, so it retries a settle only this long, or for `retry_for`
+MIN_BLOCKED_CLAIM = 30  # well above the longest backoff, so that a claim lasts until the next attempt to store a result
+
+
+@dataclass(eq=False)
+class Target:
+    """The options of LambdaHandler and Webhook."""
+
+    handler: Handler
+    """A function or an async function that takes a Message, as for a consumer."""
+    _: KW_ONLY
+    client: Client | AsyncClient | None = None
+    """Either kind serves any handler. By default, SPILLWAY_ENDPOINT and SPILLWAY_TOKEN configure one."""
+    middleware: Sequence[Middleware] | Sequence[AsyncMiddleware] = ()
+    """Functions `(message, next)` around the handler, outermost first. They are async if the handler is."""
+    stack_traces: bool = True
+    """Whether a dead letter keeps the traceback of its last failure."""
+    download: bool = True
+    """Whether a body that is delivered by reference is downloaded before the handler starts, or when it is read."""
+
+    def __post_init__(self) -> None:
+        if not callable(self.handler):
+            raise wrong_type("handler", "a function", self.handler)
+        if not isinstance(self.client, Client | AsyncClient | None):
+            raise wrong_type("client", "a Client or an AsyncClient", self.client)
+        self._is_async = is_async(self.handler)
+        if not self._is_async and any(map(is_async, self.middleware)):
+            raise TypeError("an async middleware needs a handler that is defined with async def")
+        if not self.client and (endpoint := os.environ.get("SPILLWAY_ENDPOINT")):
+            self.client = Client(endpoint, token=os.environ.get("SPILLWAY_TOKEN") or None)
+        # Requests run in threads, so they depend on no event loop. Without an address, the view only downloads bodies.
+        self._view = ThreadedView(self.client or Client())
+        middleware: Sequence[Any] = self.middleware
+        handler: Any = self.handler
+        self._invoke: Invoke = (
+            AsyncChain(handler, middleware, self._view._warn_once).invoke
+            if self._is_async
+            else Chain(handler, middleware).invoke
+        )
+        self._watchdog = Watchdog()
+        self._reporters_lock = new_lock()
+        self._reporters: dict[tuple[int, str], Reporter] = {}  # by process and subscription, while it has jobs
+
+    @contextmanager
+    def _reporting(self, record: Record, deliveries: list[Delivery]) -> Iterator[None]:
+        """Adds the jobs of an event to those of its queue that are running, so that they all share their requests."""
+        if JOBS not in record.features or not self.client:
+            yield
+            return
+        key = os.getpid(), path_of(record)
+        with self._reporters_lock:
+            if not (reporter := self._reporters.get(key)):
+                reporter = self._reporters[key] = Reporter(self._view, path_of(record), set())
+            reporter.held.update(deliveries)
+        try:
+            reporter.watch(deliveries)
+            yield
+        finally:
+            with self._reporters_lock:
+                reporter.held.difference_update(deliveries)
+                if not reporter.held:
+                    self._reporters.pop(key).close()
+
+    async def _run(self, call: HandlerCall, new_encoder: NewEncoder) -> BaseException | None:
+        """Runs the handler. The coroutine needs an event loop only if the handler is async."""
+        topic, subscription = call.record.topic, call.record.subscription
+        origin = Origin(self._view, topic, subscription) if self.client else Origin(self._view)
+        telemetry = Telemetry(self._view, topic, subscription)
+        if call.needs_checks():
+            self._watchdog.add(call)
+        try:
+            in_loop, lazy = self._is_async, not self.download
+            return await call.run(origin, self._invoke, telemetry, new_encoder, in_loop=in_loop, lazy=lazy)
+        finally:
+            self._watchdog.remove(call)
+
+    def _report_failure(self, call: HandlerCall, error: BaseException) -> Release:
+        """Leaves the backoff to the server, which has a default for triggers."""
+        return report_failure(call.delivery, error, path_of(call.record), Backoff(), self.stack_traces)
+
+    def _settler(self, record: Record, retry_period: float, cutoff: float) -> Settler:
+        telemetry = Telemetry(self._view, record.topic, record.subscription)
+        return Settler(self._view, path_of(record), retry_period, RequestStatus(), telemetry, cutoff)
+
+
+class BatchRun:
+    """The event of a synchronous trigger, which settles the messages according to the response."""
+
+    def __init__(self, target: Target, records: list[Record], deadline: Deadline) -> None:
+        self._target, self._deadline = target, deadline
+        self._calls = [HandlerCall(record, deadline) for record in records]
+        self.deliveries = [call.delivery for call in self._calls]
+        self._results: list[Json] = []
+        self._results_size = 0
+        self._report_blocked = blocked_reporter(records[0])
+
+    async def wait_until_alone(self, holder: Delivery) -> None:
+        log.warning(RUNS_ALONE, holder.entry["id"], names_in(path_of(self._calls[0].record)))
+        ends = time.monotonic() + BATCH_ISOLATION_WAIT
+        while not isolation.try_start(holder, self._target._view._warn):
+            if time.monotonic() >= ends or not isolation.has_turn(holder):  # a batch cannot be given back
+                isolation.start(holder)
+                return
+            await wait_a_tick(in_loop=self._target._is_async)
+
+    def stop(self) -> None:
+        """Cancels the running handler, and skips the later messages. Any thread may call it."""
+        for call in reversed(self._calls):
+            call.stop()
+
+    async def run(self) -> Json:
+        """Handles the messages one after another, and returns the response."""
+        with self._target._reporting(self._calls[0].record, self.deliveries):
+            return await self._run()
+
+    async def _run(self) -> Json:
+        failed: list[Delivery] = []
+        failed_keys: set[bytes] = set()
+        releases: list[tuple[Delivery, Release]] = []
+        is_stopped = False
+        for call in self._calls:
+            delivery = call.delivery
+            if is_stopped or delivery.key in failed_keys or time.monotonic() >= self._deadline.cancel_at:
+                failed.append(delivery)
+                continue
+            error = await self._target._run(call, self._new_encoder)
+            if isinstance(error, KeyboardInterrupt):  # the handler has run in the main thread
+                raise error
+            if delivery.job_cancelled:  # the trigger then acknowledges it, which frees the place of its key
+                error = delivery.result = None
+            is_stopped = isinstance(error, StoppedError)
+            if error is None:
+                delivery.succeeded = True
+                if delivery.result:
+                    self._results.append(response_entry(delivery.entry["id"], delivery.result))
+                    self._results_size += result_size(delivery)
+                continue
+            failed.append(delivery)
+            if delivery.key:
+                failed_keys.add(delivery.key)
+            if release := self._release_after(call, error):
+                releases.append((delivery, release))
+        # Only now, because the trigger extends the batch's claim as a whole.
+        if releases or any(delivery.reporter for delivery in failed):
+            sending = start_or_call(partial(self._send, failed, releases))
+            await (wait_in_loop if self._target._is_async else wait_blocking)(sending, None)
+        response = {"batchItemFailures": [{"itemIdentifier": delivery.entry["id"]} for delivery in failed]}
+        return response | {"spillwayResults": self._results} if self._results else response
+
+    def _new_encoder(self, delivery: Delivery) -> ResultEncoder:
+        """A small result is uploaded too, once the response has no room for it."""
+        record = self._calls[0].record
+        job = JobReference(record.topic, record.subscription, delivery.entry["receipt"])
+        room = max(REQUEST_BYTES - self._results_size, 0) * 3 // 4  # the response has it in base64
+        refusal = None if self._target.client else f"that needs {SET_ADDRESS}"
+        return ResultEncoder(self._target._view, job, min(room, INLINE_BYTES), self._report_blocked, refusal)
+
+    def _release_after(self, call: HandlerCall, error: BaseException) -> Release | None:
+        """Reports a failure, and returns a release if the response alone cannot express the outcome."""
+        target, outcome = self._target, unwrap(error)
+        if isinstance(error, StoppedError):
+            return None
+        if not target.client and isinstance(outcome, Retry | Postpone | DeadLetter):
+            entry = call.delivery.entry
+            target._view._warn_once(f"Retry, Postpone and DeadLetter count as plain failures without {SET_ADDRESS}")
+            if entry.get("last_attempt"):
+                log.warning("message %s failed: %s; %s", entry["id"], reason_of(outcome), LAST_ATTEMPT)
+            else:
+                log.info("message %s failed: %s", entry["id"], reason_of(outcome))
+            return None
+        release = target._report_failure(call, error)
+        return release if target.client and (release.delay is not None or release.dead_letter) else None
+
+    def _send(self, failed: list[Delivery], releases: list[tuple[Delivery, Release]]) -> None:
+        cutoff = min(self._deadline.ends, time.monotonic() + BATCH_RELEASE_TIMEOUT)
+        flush_progress(failed, cutoff)
+        self._target._settler(self._calls[0].record, BATCH_RELEASE_TIMEOUT, cutoff).send_releases(releases)
+
+
+class JobRun:
+    """The event of an asynchronous trigger. Call `start`, then `run`, and pass its result to `finish`."""
+
+    has_lost_turn = False  # it is given back, because another message of the process runs alone first
+
+    def __init__(self, target: Target, record: Record, deadline: Deadline) -> None:
+        self._target, self._record, self._deadline = target, record, deadline
+        self._call = HandlerCall(record, deadline)
+        self._call.on_overdue = self.abandon
+        self.deliveries = [self._call.delivery]
+        self._stopped = Event()
+        self._until_finished = ExitStack()
+        self._announcing: Future[None] = Future()
+        self._announcing.set_result(None)
+        self._report_blocked = blocked_reporter(record)
+        self._lock = new_lock()  # guards the fields below, and is held during the settle, so that `finish` waits for it
+        self._is_finished = False
+        self._failure: SpillwayError | None = None
+
+    def start(self, retry_until: float) -> bool:
+        """Returns False if the handler must not run, because the event is a duplicate or has come too late."""
+        record, entry = self._record, self._record.entry
+        if not self._target.client:
+            raise new_error("invalid_argument", f"the jobs of an asynchronous trigger need {SET_ADDRESS}")
+        assert record.job_timeout
+        offered = JobReference(record.topic, record.subscription, entry["receipt"])
+        started = start_job(self._target._view, offered, record.job_timeout, "reference" in entry, retry_until)
+        if not started:
+            log.info("message %s is skipped, because its event is a duplicate or late", entry["id"])
+            return False
+        self._call.job, fields = started
+        self._call.job.on_cancelled = self._call.cancel_job
+        self._call.delivery.job_cancelled = fields.pop("cancelled", False)
+        entry.pop("reference", None)  # the event's URL may have expired, and is not to be trusted
+        entry.update(fields)
+        self._until_finished.enter_context(self._target._reporting(record, self.deliveries))
+        return True
+
+    async def wait_until_alone(self, is_stopping: Callable[[], bool]) -> None:
+        """Extends the claim meanwhile. After a stop or the end of the claim, `run` does not call the handler."""
+        job, delivery, timeout = self._call.job, self._call.delivery, self._record.job_timeout
+        assert job and timeout
+        log.warning(RUNS_ALONE, delivery.entry["id"], names_in(path_of(self._record)))
+        started = extended_at = time.monotonic()
+        while not isolation.try_start(delivery, self._target._view._warn):
+            self.has_lost_turn = not isolation.has_turn(delivery)
+            if is_stopping() or self.has_lost_turn:
+                self.stop()
+                return
+            if job.lost or delivery.job_cancelled or time.monotonic() >= job.claim_ends:
+                return
+            if time.monotonic() - extended_at >= timeout / 3:
+                extended_at = time.monotonic()
+                await self._extend(job, timeout)
+            if not job.excused and time.monotonic() - started >= EXCUSE_INTERVAL:
+                await self._set_excuse(job, True)  # a crash during the wait must not use up its last attempt
+            await wait_a_tick(in_loop=self._target._is_async)
+        if time.monotonic() - started >= ISOLATION_TICK:  # the handler gets its whole time
+            await self._extend(job, timeout)
+        while job.excused is not False and time.monotonic() < job.claim_ends and not is_stopping():
+            await self._set_excuse(job, False)
+            await wait_a_tick(in_loop=self._target._is_async)
+
+    async def _set_excuse(self, job: StartedJob, excused: bool) -> None:
+        sending = start_or_call(partial(job.set_excuse, excused))
+        await (wait_in_loop if self._target._is_async else wait_blocking)(sending, None)
+
+    def announce_stop(self) -> None:
+        """Excuses the job unless it has timed out, so that a kill costs it no attempt. Call it repeatedly."""
+        job, excused = self._call.job, not self._call.delivery.timeout_error
+        if job and not job.handed_off and job.excused is not excused and self._announcing.done():
+            if reporter := self._call.delivery.reporter:
+                reporter.hurry()
+            self._announcing = start_or_call(partial(job.set_excuse, excused))
+
+    async def _extend(self, job: StartedJob, seconds: float) -> None:
+        extending = start_or_call(partial(job.extend, seconds))
+        await (wait_in_loop if self._target._is_async else wait_blocking)(extending, None)
+        if error := extending.exception():
+            log.warning("extend failed: %s", error)
+
+    async def run(self) -> BaseException | None:
+        return await self._target._run(self._call, self._new_encoder)
+
+    def _new_encoder(self, _: Delivery) -> ResultEncoder | None:
+        job = self._call.job
+        assert job
+        if job.handed_off:
+            self._target._view._warn_once("the result of a job that was handed off is ignored: pass it to ack_job")
+            return None
+        return ResultEncoder(self._target._view, job.reference, on_blocked=self._keep_claim)
+
+    def _keep_claim(self, error: SpillwayError) -> None:
+        """Extends the claim of a job whose result has to wait for the result topic."""
+        job, timeout = self._call.job, self._record.job_timeout
+        assert job and timeout
+        self._report_blocked(error)
+        seconds = max(timeout, MIN_BLOCKED_CLAIM)
+        if job.claim_ends - time.monotonic() < seconds * 2 / 3:
+            try:
+                job.extend(seconds)
+            except SpillwayError as failure:
+                log.warning("extend failed: %s", failure)
+        self._call.delivery.claim_ends = job.claim_ends
+
+    def stop(self) -> None:
+        """Cancels the handler, so that the job is released without counting the delivery."""
+        self._stopped.set()
+        self._call.stop()
+
+    def abandon(self, error: BaseException) -> None:
+        """Releases the job of a cancelled handler that has not returned, because the process is about to end."""
+        if self._call.delivery.message:
+            log.warning("the handler of message %s has not returned, and is left running", self._record.entry["id"])
+        self.finish(self._call.delivery.timeout_error or error)
+
+    def finish(self, error: BaseException | None) -> SpillwayError | None:
+        """Settles a started job, at most once, and returns the error if Spillway could not be told. It blocks."""
+        with self._lock:
+            if self._call.job and not self._is_finished:
+                self._is_finished = True
+                with self._until_finished:
+                    self._failure = self._settle(error)
+            return self._failure
+
+    def _settle(self, error: BaseException | None) -> SpillwayError | None:
+        job, delivery = self._call.job, self._call.delivery
+        assert job
+        if job.lost:
+            log.warning("message %s was abandoned, because its claim was lost", delivery.entry["id"])
+            return None
+        if error is None and job.handed_off:
+            flush_progress([delivery], self._deadline.ends)
+            return None
+        if delivery.job_cancelled:  # a plain ack frees the place of its key
+            error = delivery.result = None
+        cutoff, delivery.claim_ends = self._deadline.ends, job.claim_ends
+        retry_period = job.claim_ends - time.monotonic() if cutoff == math.inf else FUNCTION_RETRY_PERIOD
+        settler = self._target._settler(self._record, retry_period, cutoff)
+        if error is None and delivery.result:
+            failure = self._send_result(settler)
+        elif error is None:
+            failure = settler.send_acks([delivery]).get(delivery)
+        else:
+            failure = settler.send_releases([(delivery, self._release_after(error))]).get(delivery)
+        return None if failure and failure.code in ENDED_CODES else failure
+
+    def _send_result(self, settler: Settler) -> SpillwayError | None:
+        """Waits for an unavailable result topic until a stop, or until the function's time ends."""
+        delivery, delays = self._call.delivery, backoff_delays()
+        while (error := settler.send_results([delivery]).get(delivery)) and error.code == RESULT_TOPIC_UNAVAILABLE:
+            self._keep_claim(error)
+            delay = error.retry_after + next(delays)
+            if time.monotonic() + delay >= self._deadline.cancel_at or self._stopped.wait(delay):
+                log.warning("message %s is released without using up an attempt: %s", delivery.entry["id"], error)
+                return settler.send_releases([(delivery, UNHANDLED)]).get(delivery)
+        if error and is_refusal(error):
+            release = report_failure(delivery, error, path_of(self._record), Backoff(), stack_traces=False)
+            return settler.send_releases([(delivery, release)]).get(delivery)
+        return error
+
+    def _release_after(self, error: BaseException) -> Release:
+        if isinstance(error, StoppedError):
+            return UNHANDLED if self._call.delivery.cancelled_at is None else INTERRUPTED
+        return self._target._report_failure(self._call, error)
+
+
+def response_entry(message_id: str, result: EncodedResult) -> Json:
+    """Returns a result as an entry of `spillwayResults`."""
+    names = {"body_base64": "bodyBase64", "object": "object", "headers": "headers"}
+    return {"itemIdentifier": message_id} | {names[name]: v for name, v in result.fields.items() if name in names}
+
+
+def blocked_reporter(record: Record) -> Callable[[SpillwayError], None]:
+    """Returns a function that warns about an unavailable result topic only once."""
+    has_warned = False
+
+    def report(error: SpillwayError) -> None:
+        nonlocal has_warned
+        if not has_warned:
+            has_warned = True
+            warn_blocked(path_of(record), error)
+
+    return report
+
+
+def path_of(record: Record) -> str:
+    return subscription_route(record.topic, record.subscription)
+
+
+def is_async(function: object) -> bool:
+    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)

@@ -1,0 +1,1 @@
+"""Validating and converting what users pass in."""
