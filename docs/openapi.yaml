@@ -3785,6 +3785,7 @@ components:
           type: array
           items: { $ref: "#/components/schemas/ResultIn" }
           description: Each result is appended to the subscription's result topic in the transaction that acknowledges its job.
+        progress: { type: array, items: { $ref: "#/components/schemas/JobProgress" }, description: "The last progress of some of the receipts' jobs, in a job queue. A failure to store it does not fail the ack." }
     ResultIn:
       type: object
       description: "The result of a job, with at most one of `body`, `body_base64` and `object`."
@@ -3833,6 +3834,7 @@ components:
         upload: { $ref: "#/components/schemas/UploadsRequest" }
         message: { type: boolean, description: "Return the message itself, with its body or a reference to it. There must be one receipt, whose claim is live." }
         progress: { type: array, items: { $ref: "#/components/schemas/JobProgress" }, description: "The latest progress of some of the receipts' jobs, in a job queue." }
+        overdue: { type: boolean, description: "Report that the handlers of these messages have ignored their timeout, and still run. The subscription has the problem `handler_overdue` until the claims end. Each receipt must name one message. It can be combined only with `visibility_timeout`, which it needs, and `progress`." }
         check: { type: boolean, description: "Only ask which of the receipts' jobs are cancelled. It changes nothing, does not verify the claims, and cannot be combined with other fields." }
     JobProgress:
       type: object
@@ -4150,7 +4152,7 @@ components:
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`, `result_topic_unusable`, `completion_topic_unusable`,
             `trigger_failing`, `jobs_timing_out`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
-            `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `job_interrupted`, `backfill_interrupted`, `key_held` and `message_held`.
+            `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `job_interrupted`, `backfill_interrupted`, `key_held`, `message_held` and `handler_overdue`.
             In the overview, the row of a topic can also have `group_behind`, `group_dropped`, `retention_kept` and `schedule_failing`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning, info], description: "`error` if messages are lost, or late until somebody acts; `warning` if they are dead-lettered, at risk, or late for now; `info` for an explanation that does no harm by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
@@ -4443,6 +4445,8 @@ components:
         in_flight_for: { $ref: "#/components/schemas/InFlightSeconds" }
         next_attempt_at: { $ref: "#/components/schemas/Time" }
         consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
+        behind: { type: string, description: "The ID of the earlier message of the same key for which a message in flight waits in its consumer. Its own handler has not started." }
+        overdue: { type: boolean, description: "The consumer has reported that the message's handler ignores its timeout." }
         progress: { description: "The last JSON value that a job's handler has reported. Only a listing has it." }
     InFlightSeconds:
       type: number

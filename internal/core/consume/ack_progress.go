@@ -5,6 +5,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"maps"
+	"slices"
+	"time"
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -14,6 +17,9 @@ import (
 )
 
 // This file stores what handlers report about their jobs (docs/internals/job-queues.md#progress). claim_jobs.go passes it to the next attempt.
+
+// lastProgressTimeout limits how long storing the last progress can delay an ack or a release.
+const lastProgressTimeout = 2 * time.Second
 
 // Progress has the latest progress of jobs, by their receipts.
 type Progress map[queue.Receipt][]byte
@@ -68,6 +74,26 @@ func (s *Service) WithProgress(
 		}
 	}
 	return errs, nil
+}
+
+// StoreLastProgress stores the progress of jobs that the caller is about to settle, so that whoever sees a job end also sees its last
+// value. It skips the receipts whose claims do not hold their jobs. It has no error and a short timeout, because the jobs must be
+// settled in any case. Without progress it makes no store call.
+func (s *Service) StoreLastProgress(ctx context.Context, topic, subscription string, progress Progress) {
+	if len(progress) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, lastProgressTimeout)
+	defer cancel()
+	receipts := slices.SortedFunc(maps.Keys(progress), func(a, b queue.Receipt) int { // the simulator needs the same calls in each run
+		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Lo, b.Lo), bytes.Compare(a.Claim[:], b.Claim[:]))
+	})
+	_, _ = s.AtIssuers(ctx, topic, subscription, receipts, func(at *Service, receipts []queue.Receipt, _ []int) ([]error, error) {
+		return at.WithProgress(ctx, topic, subscription, receipts, progress, func() ([]error, error) {
+			_, errs, err := at.readExpiries(ctx, topic, subscription, receipts) // an expired claim can still be settled
+			return errs, err
+		})
+	})
 }
 
 func (s *Service) openJobQueue(ctx context.Context, topic, subscription string) (*catalog.Map, *record.Subscription, error) {

@@ -198,10 +198,15 @@ func (s *server) deliver(
 }
 
 func (s *server) ack(c *requestContext, in *wire.ReceiptsRequest) error {
+	progress, err := parseProgress(in.Receipts, in.Progress)
+	if err != nil {
+		return err
+	}
 	if len(in.Results) > 0 {
-		return s.ackWithResults(c, in)
+		return s.ackWithResults(c, in, progress)
 	}
 	return s.respondPerReceipt(c, in.Receipts, queue.MaxReceipts, func(r *receiptList) ([]error, error) {
+		s.sys.Consume.StoreLastProgress(c.Context(), c.topic, c.subscription, progress)
 		return s.sys.Consume.AckAtIssuers(c.Context(), c.topic, c.subscription, r.valid)
 	})
 }

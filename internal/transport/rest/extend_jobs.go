@@ -13,7 +13,8 @@ import (
 
 // checkCancels responds with the receipts' jobs that are cancelled.
 func (s *server) checkCancels(c *requestContext, in *wire.ExtendRequest) error {
-	if in.VisibilityTimeout != nil || in.CountDelivery != nil || in.Upload != nil || in.Start != "" || in.References || in.Message || len(in.Progress) > 0 {
+	if in.VisibilityTimeout != nil || in.CountDelivery != nil || in.Upload != nil || in.Start != "" || in.References || in.Message || in.Overdue ||
+		len(in.Progress) > 0 {
 		return queue.Invalid("check", nil, "cannot be combined with other fields than receipts")
 	}
 	return s.respondExtended(c, in, queue.MaxReceipts, func(at *consume.Service, receipts []queue.Receipt, _ []*wire.ReceiptResult) ([]error, error) {
@@ -26,7 +27,7 @@ type extendFunc func(at *consume.Service, receipts []queue.Receipt, results []*w
 
 // respondExtended is settle for an extension of up to limit receipts. It also stores the request's progress.
 func (s *server) respondExtended(c *requestContext, in *wire.ExtendRequest, limit int, extend extendFunc) error {
-	progress, err := parseProgress(in)
+	progress, err := parseProgress(in.Receipts, in.Progress)
 	if err != nil {
 		return err
 	}
@@ -50,22 +51,22 @@ func (s *server) respondExtended(c *requestContext, in *wire.ExtendRequest, limi
 	})
 }
 
-func parseProgress(in *wire.ExtendRequest) (progress consume.Progress, _ error) {
-	if len(in.Progress) > min(len(in.Receipts), queue.MaxReceipts) {
+func parseProgress(receipts []string, entries []wire.JobProgress) (progress consume.Progress, _ error) {
+	if len(entries) > min(len(receipts), queue.MaxReceipts) {
 		return nil, queue.Invalid("progress", nil, "must have at most one entry for each of receipts")
 	}
-	for i, p := range in.Progress {
+	for i, p := range entries {
 		field := fmt.Sprintf("progress[%d]", i)
 		receipt, err := queue.ParseReceipt(p.Receipt)
 		switch {
-		case err != nil, !slices.Contains(in.Receipts, p.Receipt):
+		case err != nil, !slices.Contains(receipts, p.Receipt):
 			return nil, queue.Invalid(field+".receipt", nil, "must be one of receipts")
 		case receipt.Hi != receipt.Lo+1:
 			return nil, queue.Invalid(field+".receipt", nil, "must name one message")
 		case progress[receipt] != nil:
 			return nil, queue.Invalid(field+".receipt", nil, "already has progress in this request")
 		case progress == nil:
-			progress = make(consume.Progress, len(in.Progress))
+			progress = make(consume.Progress, len(entries))
 		}
 		if progress[receipt], err = consume.ParseProgress(field+".value", p.Value); err != nil {
 			return nil, err

@@ -19,7 +19,7 @@ import (
 // This file serves acks with results, and the uploads of large results.
 
 // ackWithResults acknowledges the receipts that have a result, and then the others.
-func (s *server) ackWithResults(c *requestContext, in *wire.ReceiptsRequest) error {
+func (s *server) ackWithResults(c *requestContext, in *wire.ReceiptsRequest, progress consume.Progress) error {
 	if err := validateCount("results", len(in.Results), queue.MaxBatchRecords); err != nil {
 		return err
 	}
@@ -28,6 +28,7 @@ func (s *server) ackWithResults(c *requestContext, in *wire.ReceiptsRequest) err
 		return err
 	}
 	return s.respondPerReceipt(c, in.Receipts, queue.MaxReceipts, func(list *receiptList) ([]error, error) {
+		s.sys.Consume.StoreLastProgress(c.Context(), c.topic, c.subscription, progress)
 		receipts := list.valid
 		outcomes := make(map[queue.Receipt]error, len(receipts))
 		var valid []result.Result

@@ -115,6 +115,8 @@ type ReceiptsRequest struct {
 	Receipts []string `json:"receipts"`
 	// Results are at most queue.MaxBatchRecords. Each is appended to the subscription's result topic together with its ack.
 	Results []ResultIn `json:"results,omitempty"`
+	// Progress has the last progress of some of the receipts' jobs, in a job queue. A failure to store it does not fail the ack.
+	Progress []JobProgress `json:"progress,omitempty"`
 }
 
 // ReleaseRequest is the body of POST release.
@@ -158,6 +160,10 @@ type ExtendRequest struct {
 	Message bool `json:"message,omitempty"`
 	// Progress has the latest progress of some of the receipts' jobs, in a job queue. VisibilityTimeout may be omitted.
 	Progress []JobProgress `json:"progress,omitempty"`
+	// Overdue reports that the handlers of these messages have ignored their timeout, and still run. The subscription has
+	// ProblemHandlerOverdue until the claims end. Each receipt must name one message. It can be combined only with VisibilityTimeout,
+	// which it needs, and Progress.
+	Overdue bool `json:"overdue,omitempty"`
 	// Check only asks which of the receipts' jobs are cancelled. It changes nothing, does not verify the claims, and cannot be combined
 	// with other fields.
 	Check bool `json:"check,omitempty"`

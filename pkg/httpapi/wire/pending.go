@@ -24,6 +24,11 @@ type PendingMessage struct {
 	NextAttemptAt Time `json:"next_attempt_at,omitzero"`
 	// Consumer names the consumer that holds the message or let its claim expire, if that is known.
 	Consumer string `json:"consumer,omitempty"`
+	// Behind is the ID of the earlier message of the same key for which a message in flight waits in its consumer. Its own
+	// handler has not started.
+	Behind string `json:"behind,omitempty"`
+	// Overdue is set if the consumer has reported that the message's handler ignores its timeout.
+	Overdue bool `json:"overdue,omitempty"`
 	// Progress is the last value that a job's handler has reported. Only a listing has it.
 	Progress json.RawMessage `json:"progress,omitempty"`
 }

@@ -97,6 +97,8 @@ const (
 	ProblemKeyHeld = "key_held"
 	// ProblemMessageHeld means that a message has been in flight for longer than the subscription's max_latency.
 	ProblemMessageHeld = "message_held"
+	// ProblemHandlerOverdue means that a handler has ignored its timeout, and keeps its message and a slot of its consumer.
+	ProblemHandlerOverdue = "handler_overdue"
 	// ProblemRetentionHeld means that an old unfinished message keeps retention from dropping the finished ones behind it.
 	ProblemRetentionHeld = "retention_held"
 	// ProblemConsumerSilent means that a consumer holds messages, but has sent no request for minutes.

@@ -731,6 +731,8 @@ export type PendingMessage = {
     in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
+    behind?: string;
+    overdue?: boolean;
     progress?: unknown;
 };
 

@@ -432,6 +432,8 @@ class PendingMessage(TypedDict):
     in_flight_for: NotRequired[float]
     next_attempt_at: NotRequired[str]
     consumer: NotRequired[str]
+    behind: NotRequired[str]
+    overdue: NotRequired[bool]
     progress: NotRequired[Any]
 
 
