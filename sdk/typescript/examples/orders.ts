@@ -14,7 +14,7 @@ console.log("log:", ...log);
 
 const consumer = new Consumer(client, "orders", "billing", {
   concurrency: 8,
-  handler: (message) => console.log(`${message.key} ${message.body}`),
+  handler: (message) => console.log(`${message.keyText} ${message.body}`),
 });
 process.once("SIGTERM", () => consumer.stop());
 await consumer.run();

@@ -1,8 +1,8 @@
 // The claims that a consumer holds, and the requests that extend and settle them.
+import { Cancellation } from "./cancellation.js";
 import { isRetryable, JobCancelledError, type Results, SpillwayError, toError, TooLargeError } from "./errors.js";
 import type { Features } from "./features.js";
 import { batches, JobWatch } from "./job-watch.js";
-import { Cancellation } from "./messages.js";
 import { REASON_INTERRUPTED, REASON_POSTPONED } from "./outcomes.js";
 import { type Json, sleep } from "./platform.js";
 import { type EncodedResult, isResultBlocked } from "./result.js";

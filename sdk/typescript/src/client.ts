@@ -8,7 +8,7 @@ import { TIMEOUT } from "./http.js";
 import { type Found, type JobQuery, type JobResult, LOOKUP_OPTIONS, type LookupOptions, Lookups, WAIT_OPTIONS } from "./lookup.js";
 import { type Entry, type Message, toMessage } from "./messages.js";
 import { type Sent, validateOptions } from "./outgoing.js";
-import { truncateReason } from "./outcomes.js";
+import { toReason } from "./outcomes.js";
 import { type PeekOptions, peekQuery } from "./peek.js";
 import type { Json, Strings } from "./platform.js";
 import { encodeProgress } from "./progress.js";
@@ -446,13 +446,13 @@ export class Client {
   /** Fails a job's attempt. The job is retried after `delay` seconds, by default after the subscription's backoff. */
   async retryJob(job: JobReference, options: { delay?: number; reason?: string } = {}): Promise<void> {
     validateOptions("retryJob", options, { delay: optional(NUMBER), reason: optional(STRING) });
-    await this.#updateJob(job, "release", { delay: options.delay, reason: truncateReason(options.reason ?? "") });
+    await this.#updateJob(job, "release", { delay: options.delay, reason: toReason(options.reason ?? "") });
   }
 
   /** Moves a job's message to the dead-letter topic. If there is none, it throws and the job keeps running. A cancelled job ends with a JobCancelledError. */
   async deadLetterJob(job: JobReference, options: { reason?: string } = {}): Promise<void> {
     validateOptions("deadLetterJob", options, { reason: optional(STRING) });
-    await this.#updateJob(job, "release", { dead_letter: true, reason: truncateReason(options.reason ?? "") });
+    await this.#updateJob(job, "release", { dead_letter: true, reason: toReason(options.reason ?? "") });
   }
 
   /**

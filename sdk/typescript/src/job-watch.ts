@@ -1,7 +1,7 @@
 // Sending the progress of a worker's jobs, and learning which of them are cancelled.
+import type { Cancellation } from "./cancellation.js";
 import { isRetryable, jobCancelled, type Results } from "./errors.js";
 import type { Features } from "./features.js";
-import type { Cancellation } from "./messages.js";
 import type { Json } from "./platform.js";
 import type { Subscription } from "./subscription.js";
 

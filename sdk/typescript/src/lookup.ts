@@ -1,4 +1,5 @@
 // Looking up a job's result, and waiting for it or for the end of a subscription.
+import { endingWithHandler } from "./cancellation.js";
 import type { Connection, RequestOptions } from "./connection.js";
 import { isRetryable, SpillwayError, toError } from "./errors.js";
 import { SETTINGS_MEDIA_TYPE } from "./http.js";
@@ -90,17 +91,21 @@ export class Lookups {
       });
     };
     const subject = (job: string): string => `the result of job ${job} (topic ${query.topic}, subscription ${query.subscription})`;
-    return this.#waiter(`${query.path} ${query.resultTopic ?? ""}`, { send, subject }).wait(id, options);
+    return this.#wait(`${query.path} ${query.resultTopic ?? ""}`, { send, subject }, id, options);
   }
 
   /** Waits until a job of the job queue at `path` has ended. */
   waitForJob(queue: string, path: string, id: string, options: WaitOptions): Promise<JobResult> {
     const send: WaitSource<JobResult>["send"] = (parameters, request) => this.#getOnce(`${path}/jobs/wait?${parameters}`, request);
-    return this.#waiter(path, { send, subject: (job) => `job ${job} of queue ${queue}` }).wait(id, options);
+    return this.#wait(path, { send, subject: (job) => `job ${job} of queue ${queue}` }, id, options);
   }
 
   /** Polls the subscription at `path`. An outage does not end that, however short the client's `retry_for` is. */
-  async waitForEnd(path: string, subject: string, { timeout, signal }: WaitOptions): Promise<SubscriptionStatus> {
+  waitForEnd(path: string, subject: string, options: WaitOptions): Promise<SubscriptionStatus> {
+    return endingWithHandler(options.signal, (signal) => this.#pollUntilEnd(path, subject, { ...options, signal }));
+  }
+
+  async #pollUntilEnd(path: string, subject: string, { timeout, signal }: WaitOptions): Promise<SubscriptionStatus> {
     const deadline = performance.now() + 1000 * (timeout ?? Infinity);
     let failure: SpillwayError | undefined;
     for (let polls = 0; ; polls++) {
@@ -120,6 +125,10 @@ export class Lookups {
       if (secondsUntil(deadline) === 0) throw timeoutError(subject, timeout, failure);
       await sleep(secondsUntil(Math.min(nextAt, deadline)), signal);
     }
+  }
+
+  #wait<T>(key: string, source: Pick<WaitSource<T>, "send" | "subject">, id: string, options: WaitOptions): Promise<T> {
+    return endingWithHandler(options.signal, (signal) => this.#waiter(key, source).wait(id, { ...options, signal }));
   }
 
   #waiter<T>(key: string, source: Pick<WaitSource<T>, "send" | "subject">): Waiter<T> {

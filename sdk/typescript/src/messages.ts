@@ -1,4 +1,5 @@
 // Received messages.
+import { Cancellation } from "./cancellation.js";
 import { downloadChunks, downloadTo } from "./download.js";
 import { type Failure, toError } from "./errors.js";
 import { contentTypeOf } from "./outgoing.js";
@@ -14,6 +15,8 @@ export interface Message<T = unknown> {
   topic?: string;
   subscription?: string;
   key: Bytes;
+  /** The key as the text that was sent. In a key that is not UTF-8, each byte from 0x80 on becomes the unpaired surrogate 0xDC00 + byte. */
+  readonly keyText: string;
   /** With `download: false`, reading it throws if the body came by reference. */
   body: Bytes;
   headers: Strings;
@@ -65,65 +68,21 @@ type Texts = Partial<Record<"key" | "key_base64" | "body" | "body_base64" | "ded
 type Optional = Texts & { headers?: Strings; attempt?: number; reference?: Reference; error?: Failure };
 export type Entry = Optional & { id: string; created_at: string; expires_at?: string };
 
-/** Cancels one attempt. It creates its AbortSignal only on demand, because that costs more than handling a small message. */
-export class Cancellation {
-  reason?: Error;
-  /** The `performance.now()` from which the handler has only a grace period to return. The cancel of its job sets no such limit. */
-  cancelledAt = Infinity;
-  /** Is called when that period begins. */
-  onCancelled?: () => void;
-  /** Whether the job itself was cancelled. It then ends with a plain ack, whatever its handler does. */
-  isJobCancelled = false;
-  /** Whether the application has read the signal, or has had a download fail because of the cancellation. */
-  isObserved = false;
-  #isOnlyClaimLost = false;
-  #controller?: AbortController;
-
-  /**
-   * The error with which the attempt fails even if the handler returns normally. A handler that cannot have noticed the loss of
-   * its claim has done all its work, so its result stands.
-   */
-  get failure(): Error | undefined {
-    return this.#isOnlyClaimLost && !this.isObserved ? undefined : this.reason;
-  }
-
-  get signal(): AbortSignal {
-    this.#controller ??= new AbortController();
-    if (this.reason) this.#controller.abort(this.reason);
-    return this.#controller.signal;
-  }
-
-  /** Cancels because a consumer has lost the claim. */
-  loseClaim(reason: Error): void {
-    if (this.cancelledAt < Infinity) return;
-    this.cancel(reason);
-    this.#isOnlyClaimLost = !this.isJobCancelled;
-  }
-
-  cancel(reason: Error): void {
-    this.#abort(reason);
-    if (this.cancelledAt < Infinity) return;
-    this.cancelledAt = performance.now();
-    this.onCancelled?.();
-  }
-
-  /** Cancels because the job was cancelled. */
-  cancelJob(reason: Error): void {
-    this.isJobCancelled = true;
-    this.#abort(reason);
-  }
-
-  #abort(reason: Error): void {
-    this.#isOnlyClaimLost = false;
-    if (this.reason) return;
-    this.reason = reason;
-    this.#controller?.abort(this.reason);
-  }
-}
-
 // It is created on demand, so that the package also loads in jsdom, which lacks TextDecoder.
 let decoder: InstanceType<typeof TextDecoder> | undefined;
 const toBytes = (plain = "", base64?: string): Bytes => (base64 ? platform.fromBase64(base64) : platform.fromText(plain));
+
+let keyDecoder: InstanceType<typeof TextDecoder> | undefined;
+
+/** Different keys give different texts. The default decoder would drop a byte order mark, and replace all invalid bytes alike. */
+function toKeyText(key: Uint8Array): string {
+  keyDecoder ??= new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+  try {
+    return keyDecoder.decode(key);
+  } catch {
+    return Array.from(key, (byte) => String.fromCharCode(byte < 0x80 ? byte : 0xdc00 + byte)).join("");
+  }
+}
 
 /** Receives a handler's progress as JSON. */
 export type OnProgress = (progress: string) => void;
@@ -147,6 +106,11 @@ type Context = {
 type Internal = Message & { [CONTEXT]: Context };
 
 const MEMBERS = Object.entries<PropertyDescriptor & ThisType<Internal>>({
+  keyText: {
+    get() {
+      return toKeyText(this.key);
+    },
+  },
   size: {
     get() {
       return this[CONTEXT].isInMemory ? this.body.length : this[CONTEXT].size;

@@ -1,6 +1,7 @@
 // Running a handler and its middleware, so that a message is never acknowledged before its handler has finished.
+import { type Cancellation, runCancellable } from "./cancellation.js";
 import type { Features } from "./features.js";
-import { type Cancellation, endHandling, type Message } from "./messages.js";
+import { endHandling, type Message } from "./messages.js";
 import { ObservedPromise } from "./observed-promise.js";
 import { Result } from "./result.js";
 import { toResult } from "./return-value.js";
@@ -57,11 +58,13 @@ export async function runHandlerChain<T>(
       clearTimeout(timer);
     }
   };
+  cancellation.hasHandlerEnded = false; // a test may pass one message to several handlers
   try {
-    const returned = await call(0, message);
+    const returned = await runCancellable(cancellation, () => call(0, message));
     const result = hasRun && !isNothing(returned) && toResult(returned, isHandedOff?.() ? { ...features, results: false } : features);
     if (result) await onResult(result);
   } finally {
+    cancellation.hasHandlerEnded = true;
     const removal = endHandling(message);
     if (removal) await removal.catch(warn);
   }

@@ -68,6 +68,7 @@ export function useNodePlatform(entryPoint: string): void {
   platform.processName = () => (name ??= processName());
   platform.onExit = onExit;
   platform.handling = new AsyncLocalStorage<Strings>();
+  platform.cancellation = new AsyncLocalStorage<object>();
   platform.loadOpenTelemetry = () => {
     try {
       return createRequire(entryPoint)("@opentelemetry/api");

@@ -2,6 +2,7 @@
 import { describeError, SpillwayError } from "./errors.js";
 import { platform } from "./platform.js";
 import type { SubscriptionSettings } from "./schemas.js";
+import { maskSecrets } from "./secrets.js";
 
 const MAX_BACKOFF = 600;
 /** The number of delays among which jitter chooses, as in the other SDKs. */
@@ -58,7 +59,7 @@ export function decide(error: unknown, attempt: number, settings: Backoff | unde
   if (error instanceof Postpone) {
     return { action: "postpone", reason: REASON_POSTPONED, delay: Math.max(error.after, 0) }; // a due time may just have passed
   }
-  const reason = truncateReason(isDecision(error) ? error.message : describeError(error));
+  const reason = toReason(isDecision(error) ? error.message : describeError(error));
   const useDefault = settings?.backoff.length === 0 && (options.default_backoff ?? true);
   const reduction = ((settings?.backoff_jitter ?? 0) * Math.floor(Math.random() * JITTER_STEPS)) / JITTER_STEPS;
   const backoff = useDefault ? Math.min(2 ** (attempt - 1), MAX_BACKOFF) * (1 - reduction) : undefined;
@@ -69,8 +70,8 @@ export function decide(error: unknown, attempt: number, settings: Backoff | unde
   return { action: error instanceof DeadLetter ? "dead_letter" : "retry", reason, backoff };
 }
 
-/** Shortens a reason to the server's limit. */
-export function truncateReason(reason: string): string {
+/** Masks the secrets in a text, and shortens it to the server's limit. */
+export function toReason(text: string): string {
   // In streaming mode, the decoder omits a character that is cut off.
-  return new TextDecoder().decode(platform.fromText(reason).subarray(0, MAX_REASON_BYTES), { stream: true });
+  return new TextDecoder().decode(platform.fromText(maskSecrets(text)).subarray(0, MAX_REASON_BYTES), { stream: true });
 }

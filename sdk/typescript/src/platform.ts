@@ -91,6 +91,8 @@ interface Platform {
   loadOpenTelemetry?(): unknown;
   /** Holds the trace headers of the message that is being handled. */
   handling?: { run<T>(headers: Strings, work: () => T): T; getStore(): Strings | undefined };
+  /** Holds the Cancellation of the handler that is running. */
+  cancellation?: { run<T>(cancellation: object, work: () => T): T; getStore(): object | undefined };
 }
 
 export const platform: Platform = {

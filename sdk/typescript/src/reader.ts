@@ -1,7 +1,8 @@
 // Reading a topic as a log.
+import { Cancellation } from "./cancellation.js";
 import { type Client, CLIENT, connection, route } from "./client.js";
 import { SpillwayError, toError } from "./errors.js";
-import { Cancellation, type Entry, type Message, toMessage } from "./messages.js";
+import { type Entry, type Message, toMessage } from "./messages.js";
 import type { Json } from "./platform.js";
 import { isSavedPosition, pagePositions, parsePosition, type SegmentPosition } from "./positions.js";
 import type { Position } from "./schemas.js";

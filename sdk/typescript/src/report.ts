@@ -1,5 +1,7 @@
 // Calling the application's hooks, and what a consumer logs if it has none.
 import { HandlerTimeoutError, isRetryable, SpillwayError } from "./errors.js";
+import { maskSecrets } from "./secrets.js";
+import { logTextOf } from "./stack-trace.js";
 
 /** The minimum number of seconds between two lines about an outage. */
 const OUTAGE_LOG_INTERVAL = 30;
@@ -17,7 +19,7 @@ export interface FailedAttempt {
 
 /** Calls a hook of the application. If the hook throws or rejects, that is logged and has no other effect. */
 export function callHook(name: string, call: () => unknown): void {
-  const log = (error: unknown): void => console.warn(`spillway: the hook ${name} failed:`, error);
+  const log = (error: unknown): void => console.warn(`spillway: the hook ${name} failed:`, logTextOf(error));
   try {
     Promise.resolve(call()).catch(log);
   } catch (error) {
@@ -28,7 +30,7 @@ export function callHook(name: string, call: () => unknown): void {
 /** Logs a failed attempt. `detail` is an error with its stack trace, or only a reason. */
 export function logFailure({ topic, subscription, id, attempt, action }: FailedAttempt, detail: unknown): void {
   const next = action === "retry" ? "is released for redelivery" : "goes to the dead-letter topic";
-  console.warn(`spillway: topic ${topic}, subscription ${subscription}: message ${id} failed attempt ${attempt} and ${next}:`, detail);
+  console.warn(`spillway: topic ${topic}, subscription ${subscription}: message ${id} failed attempt ${attempt} and ${next}:`, logTextOf(detail));
 }
 
 /** Returns the default for the option `warn`. It logs the SDK's own errors without their stack traces, which say nothing useful. */
@@ -40,6 +42,6 @@ export function defaultWarn(topic: string, subscription: string): (error: unknow
       quietUntil = performance.now() + 1000 * OUTAGE_LOG_INTERVAL;
     }
     const which = error instanceof HandlerTimeoutError && error.details.id ? `, message ${error.details.id}` : "";
-    console.warn(`spillway: topic ${topic}, subscription ${subscription}${which}:`, error instanceof SpillwayError ? String(error) : error);
+    console.warn(`spillway: topic ${topic}, subscription ${subscription}${which}:`, error instanceof SpillwayError ? maskSecrets(String(error)) : logTextOf(error));
   };
 }

@@ -1,12 +1,24 @@
-// The stack trace that a dead letter keeps.
+// The stack trace that a dead letter keeps, or a log shows.
+import { describeError, errorType } from "./errors.js";
 import { platform } from "./platform.js";
+import { maskSecrets } from "./secrets.js";
 
 const MAX_BYTES = 4096;
 const MAX_CAUSES = 8;
 const MARKER = "\n[truncated]\n";
 
-/** Returns the stacks of an error and its causes, within the server's limit. Other fields may hold credentials, and are omitted. */
+/** Returns the masked stacks of an error and its causes, within the server's limit. */
 export function stackTraceOf(error: unknown): string | undefined {
+  return truncate(maskSecrets(stacksOf(error))) || undefined;
+}
+
+/** Returns what a log may show of any thrown value. */
+export function logTextOf(error: unknown): string {
+  return maskSecrets(stacksOf(error).replace(/^Error\b/, () => errorType(error)) || describeError(error));
+}
+
+/** Other fields of an error may hold credentials or a message's body, and are omitted. */
+function stacksOf(error: unknown): string {
   const stacks = new Set<string>();
   try {
     let current = error as Error | undefined;
@@ -17,7 +29,7 @@ export function stackTraceOf(error: unknown): string | undefined {
   } catch {
     // A getter has thrown. The message must be released anyway.
   }
-  return truncate([...stacks].join("\nCaused by: ")) || undefined;
+  return [...stacks].join("\nCaused by: ");
 }
 
 /** Omits the middle of a long trace, because the failing call comes first and the root cause last. */

@@ -1,7 +1,8 @@
 /** Testing a handler without a server. */
+import { Cancellation } from "./cancellation.js";
 import { OPTIONS } from "./consumer-options.js";
 import { jobCancelled } from "./errors.js";
-import { Cancellation, type Message, toMessage } from "./messages.js";
+import { type Message, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, type Middleware, runHandlerChain } from "./middleware.js";
 import { decide } from "./outcomes.js";
 import { validateOptions } from "./outgoing.js";

@@ -8,6 +8,7 @@ import { GENERATOR_ERROR } from "./middleware.js";
 import { sleep, variable } from "./platform.js";
 import { Processor, type TargetPolicy } from "./processor.js";
 import { callHook, defaultWarn } from "./report.js";
+import { maskSecrets } from "./secrets.js";
 import { Subscription } from "./subscription.js";
 import type { TriggerRecord } from "./trigger-event.js";
 import { FUNCTION, optional, rejectUnknown, type Rule, validate } from "./validate.js";
@@ -76,7 +77,7 @@ export class Target<T> {
   /** Reports an error that concerns no particular message. */
   warn(error: unknown): void {
     if (this.options.warn) callHook("warn", () => this.options.warn?.(error));
-    else console.warn(`spillway: ${error}`);
+    else console.warn(maskSecrets(`spillway: ${error}`));
   }
 
   warnOnce(error: SpillwayError): void {

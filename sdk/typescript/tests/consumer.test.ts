@@ -87,7 +87,8 @@ test("on_failure and the default log say which message has failed", async (t) =>
   const [first, second] = logged.mock.calls.map((call) => call.arguments);
   assert.match(first[0], /topic \S+, subscription s: message \w+-0 failed attempt 1 and is released/);
   assert.match(second[0], /attempt 2 and goes to the dead-letter topic/);
-  assert.deepEqual([first[1], second[1]], [errors[0], "bad input"]);
+  assert.match(first[1], /^PaymentError: x\n +at /);
+  assert.equal(second[1], "bad input");
 });
 
 test("invalid options are refused before anything is claimed", async () => {

@@ -88,3 +88,9 @@ test("mistakes in a test are thrown", async () => {
   await assert.rejects(runHandler(generator, makeMessage()), /do not yield/);
   assert.throws(() => new Postpone(Number.NaN), TypeError);
 });
+
+test("a key's text is what was sent, and differs for different keys", () => {
+  for (const key of ["", "customer-7", "grüße", "\uFEFFa", "\uFFFD"]) assert.equal(makeMessage({ key }).keyText, key);
+  const texts = [[0x61, 0xff], [0x61, 0xfe]].map((bytes) => makeMessage({ key: Uint8Array.from(bytes) }).keyText);
+  assert.deepEqual(texts, ["a\uDCFF", "a\uDCFE"]);
+});
