@@ -25,7 +25,7 @@ func TestStampFormat(t *testing.T) {
 		"older":         {from: 6, want: current, log: "restore a backup"},
 		"current":       {from: current, want: current},
 		"newer":         {from: current + 1, want: current + 1, fails: true},
-		"full disk":     {from: 6, want: 6, writeErr: &queue.Error{Kind: queue.KindFull}, log: "the next start tries again"},
+		"full disk":     {from: 6, want: 6, writeErr: &queue.Error{Kind: queue.KindFull}, fails: true},
 		"store is down": {from: 6, want: 6, writeErr: &queue.Error{Kind: queue.KindUnavailable}, fails: true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -91,7 +91,7 @@ func (s *metadataStore) claim() {
 	}
 }
 
-// stamp gives the store the current format number, as a starting server or the compactor function does.
+// stamp gives the store the current format number, as a starting server or a function does.
 func (s *metadataStore) stamp() bool {
 	w := s.copies.w
 	if isStamped(w.background(), s.rawMeta) {

@@ -20,32 +20,23 @@ func (r *fixture) setFormat(number record.FormatNumber) {
 	}
 }
 
-// The previous version's functions accept the table for as long as it has their number.
-func TestStackCanRollBackForADay(t *testing.T) {
+func TestFirstRequestStampsAnOlderTable(t *testing.T) {
 	simulated(t, func(r *fixture) {
-		const previous = storeformat.Writes - 1
-		r.setFormat(previous)
-		records, _, _, _ := r.System.Shared()
-		for began := time.Now(); ; time.Sleep(20 * time.Minute) {
-			if a := r.call("POST", "/v1/topics/t/messages", `{"messages":[{"body":"job"}]}`); a.StatusCode != http.StatusOK {
-				t.Fatalf("got %d %s", a.StatusCode, a.Body)
-			}
-			due := time.Since(began) >= storeformat.RollbackWindow
-			_ = r.Compact(r.t.Context()) // the stamp must not depend on the rest of the run
-			number, err := storeformat.Read(r.t.Context(), records)
-			if err != nil || (number == storeformat.Writes) != due {
-				t.Fatalf("got format %d and %v after %v", number, err, time.Since(began))
-			}
-			if due {
-				return
-			}
+		r.setFormat(storeformat.Writes - 1)
+		records, _, _, _ := r.System.Shared() // its check is recent, so a read through it stamps nothing
+		r.API = r.another(cloudtest.Table, cloudtest.Bucket)
+		if a := r.call("POST", "/v1/topics/t/messages", `{"messages":[{"body":"job"}]}`); a.StatusCode != http.StatusOK {
+			t.Fatalf("got %d %s", a.StatusCode, a.Body)
+		}
+		if number, err := storeformat.Read(r.t.Context(), records); err != nil || number != storeformat.Writes {
+			t.Errorf("got format %d and %v", number, err)
 		}
 	})
 }
 
 func TestFunctionsRefuseANewerFormat(t *testing.T) {
 	simulated(t, func(r *fixture) {
-		const refusal = "the data has format 12, and this program reads only formats up to 11"
+		const refusal = "the data has format 13, and this program reads only formats up to 12"
 		wantRefusal := func(what string) {
 			a := r.call("POST", "/v1/topics/t/messages", `{"messages":[{"body":"job"}]}`)
 			if _, e := outcome(a); !e.Retryable || !strings.Contains(e.Message, refusal) {

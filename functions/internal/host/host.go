@@ -130,7 +130,8 @@ func Open(c Config, out io.Writer) (*Host, error) {
 	}
 	c.limitMemory()
 	counts := meter.New()
-	owner := stores.BucketOwner().With(storeformat.Guard(counts.Meta(stores.Meta), wallClock), counts.Blob(stores.Blob))
+	records := storeformat.Guard(counts.Meta(stores.Meta), wallClock, queue.NewIDs(nil), c.Logger(out))
+	owner := stores.BucketOwner().With(records, counts.Blob(stores.Blob))
 	owner.CreatedByStack = c.CreatedStores
 	h := New(c, system.Deps{Meta: owner.Meta, Blob: owner.Blob, Gate: owner.Gate(), Presigner: stores.Blob}, out)
 	h.claim = owner.Claim
@@ -213,20 +214,10 @@ func (h *Host) compact(ctx context.Context) error {
 			return h.recordRun(ctx, emf.Run{What: emf.Deleted}, err)
 		}
 	}
-	stampErr, gateErr := h.stampFormat(ctx), h.maintainGate(ctx)
+	gateErr := h.maintainGate(ctx)
 	report, err := h.runCompactor(ctx)
 	swept, serr := h.System.Compact.Sweep(ctx)
-	return h.recordRun(ctx, emf.Run{What: emf.Deleted, Done: report.Deleted + swept}, errors.Join(stampErr, gateErr, err, serr))
-}
-
-// stampFormat stamps an older table once a rollback of the stack is no longer expected.
-func (h *Host) stampFormat(ctx context.Context) error {
-	records, ids, _, _ := h.System.Shared()
-	stamped, err := storeformat.StampAfterRollbackWindow(ctx, records, ids, h.clock())
-	if stamped {
-		h.Logger.InfoContext(auditlog.Mark(ctx), "the table now has this version's format, which older versions refuse", "format", int(storeformat.Writes))
-	}
-	return err
+	return h.recordRun(ctx, emf.Run{What: emf.Deleted, Done: report.Deleted + swept}, errors.Join(gateErr, err, serr))
 }
 
 // maintainGate returns an error while the deletion gate is closed, so that the run raises an alarm.

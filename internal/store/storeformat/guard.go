@@ -3,25 +3,32 @@ package storeformat
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // checkMaxAge is how long Guard relies on a check. It is shorter than the compactor's schedule, so that each of its runs checks.
 const checkMaxAge = 4 * time.Minute
 
-// Guard returns a store that calls Check before its first call, and again when that check is old. It is for Lambda functions, which have
-// neither a start that may use the store nor a heartbeat.
+// Guard returns a store that checks the number before its first call, and again when that check is old. It stamps a lower number
+// before the call goes on. It is for Lambda functions, which have neither a start that may use the store nor a heartbeat.
 //
-// A newer format fails every call with KindUnavailable, because the request is not at fault and succeeds after the next deployment.
-func Guard(s meta.Store, clock queue.Clock) meta.Store { return &guard{Store: s, clock: clock} }
+// A newer format, or a running server that cannot read this one, fails every call with KindUnavailable, because the request is not
+// at fault and succeeds once the upgrade is complete.
+func Guard(s meta.Store, clock queue.Clock, ids *queue.IDs, logger *slog.Logger) meta.Store {
+	return &guard{Store: s, clock: clock, ids: ids, logger: logger}
+}
 
 type guard struct {
 	meta.Store
-	clock queue.Clock
+	clock  queue.Clock
+	ids    *queue.IDs
+	logger *slog.Logger
 	// checkedAt is when the last successful check began, in milliseconds.
 	checkedAt atomic.Int64
 }
@@ -31,7 +38,10 @@ func (g *guard) check(ctx context.Context) error {
 	if now.Sub(queue.Millis(g.checkedAt.Load())).Abs() < checkMaxAge {
 		return nil
 	}
-	err := Check(ctx, g.Store)
+	needed, err := NeedsStamp(ctx, g.Store)
+	if needed {
+		err = g.stamp(ctx, now)
+	}
 	if err == nil {
 		g.checkedAt.Store(int64(now))
 	}
@@ -39,6 +49,20 @@ func (g *guard) check(ctx context.Context) error {
 		refusal.Kind = queue.KindUnavailable
 	}
 	return err
+}
+
+func (g *guard) stamp(ctx context.Context, now queue.Millis) error {
+	var previous record.FormatNumber
+	err := RequireSupport(ctx, g.Store, now.Time())
+	if err == nil {
+		previous, err = Stamp(ctx, g.Store, g.ids)
+	}
+	if err != nil {
+		// The cause is not wrapped: the caller would take an unknown outcome or a failed condition for that of its own write.
+		return &queue.Error{Op: "stamp the format", Kind: queue.KindUnavailable, Message: err.Error()}
+	}
+	LogStamp(ctx, g.logger, previous)
+	return nil
 }
 
 func (g *guard) Get(ctx context.Context, key meta.Key) (meta.Item, error) {

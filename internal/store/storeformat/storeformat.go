@@ -3,7 +3,7 @@
 //
 // Invariants:
 //   - The number never falls.
-//   - Only a starting server and the compactor function stamp it, so no tool ends the option to roll back.
+//   - A server and a Lambda function stamp it before their first write. No tool does, so none ends the option to roll back.
 //   - A damaged number stops no program, because the repair needs one. It is stamped again after the repair.
 package storeformat
 
@@ -12,21 +12,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The formats of this program. To change the format, one release raises Reads and the next raises Writes, so that adjacent
-// releases can share a store.
+// The formats of this program. Adjacent releases can share a store if one raises Reads and only the next raises Writes.
 const (
 	// Reads is the highest format that this program can read.
-	Reads record.FormatNumber = 11
+	Reads record.FormatNumber = 12
 	// Writes is the format that this program writes.
-	Writes record.FormatNumber = 11
+	Writes record.FormatNumber = 12
 )
 
 // ErrNewer is the cause of the error for a store whose format this program cannot read.
@@ -73,9 +74,9 @@ func NeedsStamp(ctx context.Context, s meta.Store) (bool, error) {
 	return number < Writes, nil
 }
 
-// Stamp raises the stored number to Writes, together with the writes in also, and returns the previous number. It writes nothing if
-// the number is not lower. The caller must have called NeedsStamp, and RequireSupport if servers can share the store.
-func Stamp(ctx context.Context, s meta.Store, ids *queue.IDs, also ...meta.Op) (previous record.FormatNumber, err error) {
+// Stamp raises the stored number to Writes, and returns the previous number. It writes nothing if the number is not lower. The
+// caller must have called NeedsStamp, and RequireSupport if servers can share the store.
+func Stamp(ctx context.Context, s meta.Store, ids *queue.IDs) (previous record.FormatNumber, err error) {
 	_, err = meta.UpdateWith(ctx, s, ids, record.FormatKey(), func(old *record.Format) (*record.Format, []meta.Op, error) {
 		if old != nil {
 			previous = old.Number
@@ -86,9 +87,17 @@ func Stamp(ctx context.Context, s meta.Store, ids *queue.IDs, also ...meta.Op) (
 		case previous >= Writes:
 			return old, nil, nil
 		}
-		return &record.Format{Number: Writes}, also, nil
+		return &record.Format{Number: Writes}, nil, nil
 	})
 	return previous, err
+}
+
+// LogStamp writes the audit entry for a Stamp that has returned previous, unless the store was new or had the number already.
+func LogStamp(ctx context.Context, logger *slog.Logger, previous record.FormatNumber) {
+	if previous > 0 && previous < Writes {
+		logger.InfoContext(auditlog.Mark(ctx), "the data now has a newer format; to return to an older version, restore a backup",
+			"from", int(previous), "to", int(Writes))
+	}
 }
 
 // registrationMaxAge is how long RequireSupport believes a heartbeat. It covers two missed heartbeats and a minute of clock skew.

@@ -3,6 +3,7 @@ package storeformat_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -93,8 +94,8 @@ func TestRequireSupport(t *testing.T) {
 }
 
 func TestGuard(t *testing.T) {
-	s := storeAt(t, 10)
-	guard, ctx := storeformat.Guard(s.Meta, s.Now), t.Context()
+	s := storeAt(t, storeformat.Writes)
+	guard, ctx := storeformat.Guard(s.Meta, s.Now, s.IDs, slog.New(slog.DiscardHandler)), t.Context()
 	put := meta.Put{Record: &record.Lease{Name: "a"}, Version: 1}
 	s.WantOps("the first call", "get format 1, put lease 1", func() { s.Must(guard.Apply(ctx, put)) })
 	s.Advance(3 * time.Minute)
@@ -117,49 +118,46 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// runCompactor makes the calls of a compactor that runs every five minutes for d, and returns the last error.
-func runCompactor(t *testing.T, s *teststore.Stores, records meta.Store, d time.Duration) (err error) {
-	for range d / (5 * time.Minute) {
-		_, err = storeformat.StampAfterRollbackWindow(t.Context(), records, s.IDs, s.Now())
-		s.Advance(5 * time.Minute)
-	}
+func putLease(t *testing.T, records meta.Store) error {
+	_, err := records.Apply(t.Context(), meta.Put{Record: &record.Lease{Name: "a"}, Version: 1})
 	return err
 }
 
-func TestRollbackWindowRestartsAfterARollback(t *testing.T) {
-	s := storeAt(t, 10)
-	s.Must(runCompactor(t, s, s.Meta, storeformat.RollbackWindow))
-	wantFormat(t, s, 10)
-	s.Advance(30 * time.Minute) // the previous version runs
-	s.Must(runCompactor(t, s, s.Meta, storeformat.RollbackWindow))
-	wantFormat(t, s, 10)
-	s.Must(runCompactor(t, s, s.Meta, 5*time.Minute))
+func TestGuardStampsBeforeTheFirstCall(t *testing.T) {
+	s := storeAt(t, storeformat.Writes-1)
+	var log strings.Builder
+	guard := storeformat.Guard(s.Meta, s.Now, s.IDs, slog.New(slog.NewTextHandler(&log, nil)))
+	s.WantOps("the first call", "get format 2, put format 1, put lease 1, query 1", func() { s.Must(putLease(t, guard)) })
 	wantFormat(t, s, storeformat.Writes)
-	if left := s.QueryAll(record.LeaseKey("format/11").PK); len(left) > 0 {
-		t.Errorf("the stamp has left %v", left)
+	s.WantOps("the second call", "put lease 1", func() { s.Must(putLease(t, guard)) })
+	if strings.Count(log.String(), "restore a backup") != 1 {
+		t.Errorf("the log is %q, want one entry about the stamp", log.String())
 	}
-	s.WantOps("a run on a stamped table", "get format 1", func() { s.Must(runCompactor(t, s, s.Meta, 5*time.Minute)) })
 }
 
-func TestCompactorDoesNotStampBesideAnOlderServer(t *testing.T) {
-	s := storeAt(t, 10)
-	s.Must(runCompactor(t, s, s.Meta, storeformat.RollbackWindow))
-	s.PutRecord(&record.Server{ID: "old", Heartbeat: queue.MillisOf(s.Now())})
-	if err := runCompactor(t, s, s.Meta, 5*time.Minute); !queue.Is(err, queue.KindConflict) {
-		t.Errorf("got %v, want a conflict", err)
+func TestGuardWaitsForAnOlderServer(t *testing.T) {
+	const previous = storeformat.Writes - 1
+	s := storeAt(t, previous)
+	s.PutRecord(&record.Server{ID: "old", Reads: previous, Heartbeat: queue.MillisOf(s.Now())})
+	guard := storeformat.Guard(s.Meta, s.Now, s.IDs, slog.New(slog.DiscardHandler))
+	if err := putLease(t, guard); !queue.Is(err, queue.KindUnavailable) || !strings.Contains(err.Error(), "old (version") {
+		t.Errorf("got %v, want an error that can be retried and names the server", err)
 	}
-	wantFormat(t, s, 10)
-	s.Must(runCompactor(t, s, s.Meta, 5*time.Minute))
+	wantFormat(t, s, previous)
+	s.Advance(3 * time.Minute)
+	s.Must(putLease(t, guard))
 	wantFormat(t, s, storeformat.Writes)
 }
 
-func TestCompactorStampsAfterEachFailedStep(t *testing.T) {
+func TestGuardWritesNothingWithoutTheStamp(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		s := storeAt(t, 10)
-		s.Must(runCompactor(t, s, s.Meta, storeformat.RollbackWindow))
+		s := storeAt(t, storeformat.Writes-1)
 		records, _ := s.Faulty(plan)
-		_ = runCompactor(t, s, records, 5*time.Minute)
-		s.Must(runCompactor(t, s, s.Meta, 5*time.Minute))
+		_ = putLease(t, storeformat.Guard(records, s.Now, s.IDs, slog.New(slog.DiscardHandler)))
+		if len(s.QueryAll(record.LeaseKey("a").PK)) > 0 {
+			wantFormat(t, s, storeformat.Writes)
+		}
+		s.Must(putLease(t, storeformat.Guard(s.Meta, s.Now, s.IDs, slog.New(slog.DiscardHandler))))
 		wantFormat(t, s, storeformat.Writes)
 	})
 }

@@ -10,7 +10,7 @@ func checkFormat(c check, number record.FormatNumber) Finding {
 	case number > storeformat.Reads:
 		return c.bad(Fail, "upgrade Spillway", "the data has format %d, and this program reads only formats up to %d", number, storeformat.Reads)
 	case number < storeformat.Writes:
-		return c.ok("not yet stamped with format %d, which a starting server does, or a stack's compactor after a day", storeformat.Writes)
+		return c.ok("not yet stamped with format %d, which the first server or function of this version does", storeformat.Writes)
 	}
 	return c.ok("format %d", number)
 }
