@@ -38,7 +38,7 @@ export function throwNoResponse(error: unknown, server?: string): never {
 }
 
 /** Sends a request once, and reads its response. The time for transferring the bodies is added to `timeout`. */
-export async function exchange(url: string, request: HttpRequest, timeout = TIMEOUT): Promise<Exchange> {
+export async function exchange(url: string, request: HttpRequest & { body?: string }, timeout = TIMEOUT): Promise<Exchange> {
   const size = request.body?.length ?? 0;
   const controller = new AbortController();
   let cancelTimeout = abortAfter(timeout + size / MIN_BYTES_PER_SECOND, controller);
@@ -46,7 +46,7 @@ export async function exchange(url: string, request: HttpRequest, timeout = TIME
   request.signal?.addEventListener("abort", abort);
   try {
     request.signal?.throwIfAborted();
-    const response = await platform.call(url, { ...request, signal: controller.signal });
+    const response = await platform.fetch(url, { ...request, signal: controller.signal });
     // A proxy may reset the connection after it has sent an error status.
     if (!response.ok) return { response, text: await response.text().catch(() => "") };
     cancelTimeout();

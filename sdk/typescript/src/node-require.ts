@@ -1,4 +1,4 @@
-// The entry point for `require` in Jest and other loaders without the export condition `module-sync`.
+// The entry point for `require` in Node.js. It is CommonJS, because Jest loads no ES modules.
 /// <reference types="node" preserve="true" />
 import { useNodePlatform } from "./node-platform.js";
 

@@ -1,4 +1,4 @@
-// The entry point for bundlers that target Node.js. Node.js itself loads node-undici.ts.
+// The entry point for bundlers that target Node.js. An ES bundle of the CommonJS build would need a shim for `require`.
 /// <reference types="node" preserve="true" />
 import { useNodePlatform } from "./node-platform.js";
 

@@ -21,7 +21,9 @@ export type Downloaded = { response: ApiResponse & Pick<Response, "body">; body?
 export interface HttpRequest {
   method?: string;
   headers?: Strings;
-  body?: string | Uint8Array;
+  body?: string | ReadableStream<Uint8Array>;
+  /** `fetch` requires this with a stream. */
+  duplex?: "half";
   redirect?: "manual" | "follow";
   signal?: AbortSignal;
   ca?: Authorities;
@@ -60,16 +62,16 @@ export interface Files {
   saveTemporary(fill: Fill): Promise<TemporaryFile>;
 }
 
-interface Platform {
+export interface Transport {
+  /** Sends an API request. */
   fetch(url: string, request: HttpRequest): Promise<Response>;
-  /** Sends an API request, whose response is read as text. */
-  call(url: string, request: HttpRequest): Promise<ApiResponse>;
   /** Uploads to a presigned URL. */
   put(url: string, request: HttpRequest, body: PutBody): Promise<Response>;
   /** Downloads from a presigned URL. */
   get(url: string, request: HttpRequest, gathering?: Gathering): Promise<Downloaded>;
-  /** Returns whether the application has installed a global dispatcher of undici since the SDK was loaded. */
-  isDispatcherReplaced?(): boolean;
+}
+
+interface Platform extends Transport {
   crc32c: typeof crc32c;
   createMd5(): { update(bytes: Uint8Array): unknown; digest(): Uint8Array };
   files?: Files;
@@ -95,9 +97,8 @@ interface Platform {
   cancellation?: { run<T>(cancellation: object, work: () => T): T; getStore(): object | undefined };
 }
 
-export const platform: Platform = {
+export const webTransport: Transport = {
   fetch: async (url, { fetch: send = fetch, ...request }) => send(url, request as RequestInit),
-  call: (url, request) => platform.fetch(url, request),
   async put(url, request, body) {
     // Browsers cannot stream a request with a Content-Length, but they keep large Blobs on disk.
     const whole = body.whole ?? (await toBlob(body.read()));
@@ -106,7 +107,11 @@ export const platform: Platform = {
     const { fetch: send = fetch, ...init } = request;
     return send(url, { ...init, body: whole } as RequestInit);
   },
-  get: async (url, request) => ({ response: await platform.fetch(url, request) }), // a browser sets Accept-Encoding for a range itself
+  get: async (url, request) => ({ response: await webTransport.fetch(url, request) }), // a browser sets Accept-Encoding for a range itself
+};
+
+export const platform: Platform = {
+  ...webTransport,
   crc32c,
   createMd5: () => md5.create(),
   allocate: (size) => new Uint8Array(size) as Bytes,

@@ -1,17 +1,15 @@
 // Typed calls, error classes, certificate authorities and several endpoints.
 import assert from "node:assert/strict";
-import { execFile, execFileSync } from "node:child_process";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { execFile } from "node:child_process";
 import { createRequire } from "node:module";
-import { tmpdir } from "node:os";
 import { text } from "node:stream/consumers";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import tls from "node:tls";
 import { inspect, promisify } from "node:util";
 import { AuthError, CertificateError, Client, ConflictError, DeadLetter, InvalidArgumentError, NotFoundError } from "spillway-mq";
 import { type Consumer, Producer, read, SpillwayError, ThrottledError, UnavailableError, WrongDeploymentError } from "spillway-mq";
 import { lambdaHandler, PriorityConsumer, sigV4 } from "spillway-mq";
-import { collect, endpoint, type Intercept, lengthenTimeouts, proxy, setUp, token, until } from "./support.js";
+import { certificate, collect, endpoint, type Intercept, lengthenTimeouts, proxy, setUp, token, until } from "./support.js";
 
 const names = async (items: AsyncIterable<{ name: string }>): Promise<string[]> => (await collect(items)).map(({ name }) => name);
 
@@ -153,15 +151,6 @@ test("require and import return the same classes", async () => {
   assert.equal(required.DeadLetter, DeadLetter);
   for (const name of Object.keys(required)) assert.equal(imported[name], required[name]);
 });
-
-/** Creates a self-signed certificate for 127.0.0.1. `file` is the path of `cert`. */
-function certificate(t: TestContext, name: string): { key: Buffer; cert: string; file: string } {
-  const cwd = mkdtempSync(`${tmpdir()}/spillway-`);
-  t.after(() => rmSync(cwd, { recursive: true }));
-  const args = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert -subj /CN=${name} -addext`;
-  execFileSync("openssl", [...args.split(" "), "subjectAltName=IP:127.0.0.1"], { cwd, stdio: "pipe" });
-  return { key: readFileSync(`${cwd}/key`), cert: readFileSync(`${cwd}/cert`, "utf8"), file: `${cwd}/cert` };
-}
 
 test("a private certificate authority is trusted only if it is given", async (t) => {
   const { topic, consumer } = await setUp();

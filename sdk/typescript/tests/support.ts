@@ -1,8 +1,11 @@
 // What the tests share: a new topic for each test, a record of requests, and proxies in front of the server.
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import http, { type IncomingMessage, type ServerResponse } from "node:http";
 import https from "node:https";
 import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
 import { finished } from "node:stream";
 import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -100,4 +103,13 @@ export async function proxy(t: TestContext, intercept: Intercept, tls?: https.Se
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close().closeAllConnections());
   return `${tls ? "https" : "http"}://127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+/** Creates a self-signed certificate for 127.0.0.1. `file` is the path of `cert`. */
+export function certificate(t: TestContext, name: string): { key: Buffer; cert: string; file: string } {
+  const cwd = mkdtempSync(`${tmpdir()}/spillway-`);
+  t.after(() => rmSync(cwd, { recursive: true }));
+  const args = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert -subj /CN=${name} -addext`;
+  execFileSync("openssl", [...args.split(" "), "subjectAltName=IP:127.0.0.1"], { cwd, stdio: "pipe" });
+  return { key: readFileSync(`${cwd}/key`), cert: readFileSync(`${cwd}/cert`, "utf8"), file: `${cwd}/cert` };
 }

@@ -94,13 +94,11 @@ func TestTypeScriptSDK(t *testing.T) {
 	nodeExample(t, examples, env)
 	nodeExampleHealth(t, examples)
 
-	const link = `mkdir -p node_modules/@opentelemetry && ln -s "$0"/@opentelemetry/* node_modules/@opentelemetry`
+	const link = `mkdir -p node_modules/@opentelemetry && ln -s "$0"/@opentelemetry/* node_modules/@opentelemetry &&
+		ln -s "$0"/undici node_modules`
 	run(t, tests, []string{"sh", "-c", link, node})
 	compile(t, tests)
 	run(t, tests, []string{"sh", "-c", "node --test *.test.js"}, append(env, consumerRules(t))...)
-	// Bundles and Jest get the entry point without undici, in which every API request goes through fetch.
-	write(t, tests+"/node_modules/spillway-mq/dist/cjs/node-import.mjs", `export * from "./node-require.js";`)
-	run(t, tests, []string{"sh", "-c", "rm undici.test.js && node --test *.test.js"}, append(env, consumerRules(t))...)
 
 	runCommonJS(t, built(t, source, "*.tgz"), env)
 	run(t, examples, []string{"node", "--input-type=commonjs", "--eval", `new (require("spillway-mq").Client)()`})
