@@ -35,7 +35,7 @@ func (s *TriggerService) ExtendUnlessChanged(
 }
 
 // ReleaseKeepingChanges is like Release, except that a message whose expiry is not one of own stays hidden until exactly
-// that time, and is not dead-lettered before it.
+// that time, and is dead-lettered before it only with opts.DeadLetter.
 // It becomes a retry instead of staying in its claim, because live claims count towards the trigger's concurrency.
 func (s *TriggerService) ReleaseKeepingChanges(
 	ctx context.Context, topic, subscription string, receipts []queue.Receipt, opts ReleaseOptions, own []queue.Millis,
@@ -43,7 +43,7 @@ func (s *TriggerService) ReleaseKeepingChanges(
 	release := func(rs *receiptSet, u *record.AckUpdate, claim record.Claim, p record.Part) {
 		retry := rs.retryFor(claim, &opts)
 		retry.OffsetRange = p.OffsetRange
-		if !slices.Contains(own, p.Expires) {
+		if !slices.Contains(own, p.Expires) && !opts.DeadLetter {
 			retry.NotBefore = p.Expires
 		} else if opts.deadLetters(rs.sub, claim) {
 			return // moved below

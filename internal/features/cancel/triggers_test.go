@@ -180,3 +180,20 @@ func TestForwardLeavesOutCancelledJobs(t *testing.T) {
 		f.wantCounts("3 succeeded, 2 cancelled")
 	})
 }
+
+func TestProgressInTheResponseOfATarget(t *testing.T) {
+	run(t, settings{}, func(f *fixture) {
+		next := f.dispatch(trigger.Config{URL: webhook, BatchSize: 3})
+		ids := f.submit(3, "")
+		next().respond <- trigger.Result{
+			Failed: []int{2}, Results: []trigger.MessageResult{{Index: 1}}, RetryAfter: time.Hour,
+			Progress: []trigger.MessageProgress{{Index: 0, Value: []byte("10")}, {Index: 1, Value: []byte("11")}, {Index: 2, Value: []byte("12")}},
+		}
+		f.Advance(time.Second)
+		var got []string
+		for _, id := range ids {
+			got = append(got, f.job(id).State+" "+string(f.job(id).Progress))
+		}
+		f.want("jobs", got, "[finished 10 succeeded 11 pending 12]")
+	})
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/features/framing"
+	"github.com/spillway-mq/spillway/internal/lib/secrets"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -102,11 +103,12 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 		if r.Err == nil {
 			r = deliver(callCtx, target, b)
 		}
-		o, took := outcomeOf(r, len(b.Messages)), c.service.Clock().Sub(started)
+		o, took := outcomeOf(r, &b), c.service.Clock().Sub(started)
 		stopped := r.Err != nil && errors.Is(callCtx.Err(), context.Canceled)
+		results.storeProgress(jobCtx, o)
 		results.store(jobCtx, o)
 		if c.service.OnCall != nil && !stopped {
-			c.service.OnCall(Call{Topic: b.Topic, Subscription: b.Subscription, Messages: len(b.Messages), Failed: o.failed, Duration: took})
+			c.service.OnCall(Call{Topic: b.Topic, Subscription: b.Subscription, Messages: len(b.Messages), Failed: o.faults(), Duration: took})
 		}
 		return func() {
 			c.jobs.endCall(j)
@@ -214,10 +216,21 @@ type outcome struct {
 	// results says what has become of the Results, by their Index. resultReason is the last of their reasons.
 	results      map[int]resultOutcome
 	resultReason string
+	// releases has the Releases by their Index. postponed counts the failed messages that the handler has only put off.
+	releases  map[int]*MessageRelease
+	postponed int
 }
 
-func outcomeOf(r Result, messages int) *outcome {
-	o := &outcome{Result: r, fails: make([]bool, messages), reason: truncateReason(r.Reason), uncounted: r.Throttled}
+// reasonReported is the reason of a failure for which the target has given none.
+const reasonReported = "reported as failed"
+
+// faults counts the failed messages that say something about the target's health.
+func (o *outcome) faults() int { return o.failed - o.postponed }
+
+func outcomeOf(r Result, b *Batch) *outcome {
+	messages := len(b.Messages)
+	r.Response = secrets.Mask(nil, r.Response)
+	o := &outcome{Result: r, fails: make([]bool, messages), reason: cleanReason(r.Reason), uncounted: r.Throttled}
 	for _, i := range r.Failed {
 		if i < 0 || i >= messages {
 			o.Err = errors.New("the target reported a message that is not in the batch")
@@ -228,13 +241,16 @@ func outcomeOf(r Result, messages int) *outcome {
 	}
 	if o.Err != nil {
 		o.fails, o.failed = slices.Repeat([]bool{true}, messages), messages
-		o.reason = truncateReason(o.Err.Error())
+		o.reason = cleanReason(o.Err.Error())
 		if o.MayHaveCrashed {
 			o.reason = truncateReason(o.reason + crashNote)
 		}
-		o.stackTrace = queue.TruncateStackTrace(queue.StackTraceOf(o.Err), queue.MaxStackTraceBytes)
-	} else if o.failed > o.Unsent {
-		o.reason = cmp.Or(o.reason, "reported as failed")
+		o.stackTrace = cleanStackTrace(queue.StackTraceOf(o.Err))
+		return o
+	}
+	o.addReleases(b)
+	if o.faults() > o.Unsent {
+		o.reason = cmp.Or(o.reason, reasonReported)
 	}
 	return o
 }

@@ -140,7 +140,7 @@ func (h *targetHealth) recordResponse(j *job, o *outcome, now queue.Millis) {
 	}
 	failures := h.Failures
 	h.TriggerHealth = recovered(h.TriggerHealth)
-	if o.failed == len(o.fails) {
+	if o.faults() == len(o.fails) {
 		h.Failures = min(failures+countFirstAttempts(j.messages[:1]), toleratedFailures) // shown in the health, but too low to slow the trigger
 		return
 	}

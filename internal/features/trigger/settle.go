@@ -16,6 +16,9 @@ const (
 	ackWait = 200 * time.Millisecond
 	// throttledDelay is how long a message waits after the target has refused its call.
 	throttledDelay = time.Second
+	// If a call leads to more than maxConcurrentReleases, they take turns, and each is allowed timePerRelease.
+	maxConcurrentReleases = 4
+	timePerRelease        = 250 * time.Millisecond
 )
 
 // settler acknowledges, releases and extends a dispatcher's claims in the background.
@@ -75,6 +78,8 @@ type releases struct {
 	sets    []releaseSet
 	// ownExpiries is that of the job, if its handler has seen the messages.
 	ownExpiries []queue.Millis
+	// turn is as in settlement.
+	turn chan struct{}
 }
 
 type releaseSet struct {
@@ -107,8 +112,22 @@ func (r *releases) addIfBlocked(m *Message) bool {
 
 func (s *settler) release(ctx context.Context, j *job, r *releases) {
 	for _, set := range r.sets {
-		s.settle(ctx, settlement{receipts: set.receipts, opts: &set.opts, own: r.ownExpiries, expires: j.heldUntil})
+		s.settle(ctx, settlement{receipts: set.receipts, opts: &set.opts, own: r.ownExpiries, expires: j.heldUntil, turn: r.turn})
 	}
+}
+
+// takeTurns makes a job's releases go out one at a time, after an extension that lasts for all of them. With a reason or delay for each
+// message, there can be hundreds, which would conflict in their cursor until they give up.
+func (s *settler) takeTurns(ctx context.Context, j *job, r *releases) {
+	hold := s.view.claimDuration() + time.Duration(len(r.sets))*timePerRelease
+	_, extend := s.view.extension(j, s.service.Clock.Millis(), hold, false)
+	consumer, e, turn := s.view.consumer, s.view.event, make(chan struct{}, 1)
+	r.ownExpiries, r.turn = j.ownExpiries, turn
+	s.tasks.spawn(func() func() {
+		_, _ = s.service.withConsumer(s.life.callContext(ctx), e, consumer, extend) // if it fails, the last messages may be redelivered
+		turn <- struct{}{}
+		return func() {}
+	})
 }
 
 // retryOptions returns the options for releasing a message that has failed.
@@ -148,11 +167,16 @@ func (s *settler) settleCall(ctx context.Context, j *job, o *outcome, ackBy queu
 			toRelease.add(m, s.retryOptions(m, &outcome{reason: result.reason, uncounted: result.uncounted, noDelay: result.uncounted}))
 		case o.fails[i] && i >= len(o.fails)-o.Unsent:
 			toRelease.add(m, consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: o.RetryAfter})
+		case o.fails[i] && o.releases[i] != nil:
+			toRelease.add(m, s.requestedOptions(m, o, o.releases[i]))
 		case o.fails[i]:
 			toRelease.add(m, s.retryOptions(m, o))
 		case !o.Acked:
 			s.acks = appendReceipt(s.acks, m.Receipt)
 		}
+	}
+	if len(toRelease.sets) > maxConcurrentReleases {
+		s.takeTurns(ctx, j, &toRelease)
 	}
 	j.messages = slices.DeleteFunc(j.messages[len(o.fails):], func(m Message) bool { return toRelease.addIfBlocked(&m) })
 	if len(j.messages) == 0 {
@@ -219,6 +243,23 @@ func unsettled(receipts []queue.Receipt, errs []error) (retry []queue.Receipt) {
 	return retry
 }
 
+// refusedDeadLetters returns the receipts that are still to be released if the subscription turns out to have no dead-letter topic that
+// accepts messages. Otherwise it returns nil.
+func refusedDeadLetters(receipts []queue.Receipt, errs []error, requestErr error) (left []queue.Receipt) {
+	isRefusal := func(err error) bool {
+		return queue.Is(err, queue.KindInvalid) || queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindSealed)
+	}
+	if !isRefusal(requestErr) && !slices.ContainsFunc(errs, isRefusal) {
+		return nil
+	}
+	for i, r := range receipts {
+		if len(errs) == 0 || errs[i] != nil {
+			left = append(left, r)
+		}
+	}
+	return left
+}
+
 // settlement is an ack or a release of some messages.
 type settlement struct {
 	receipts []queue.Receipt
@@ -228,10 +269,16 @@ type settlement struct {
 	own []queue.Millis
 	// expires is when the first of the claims expires, or 0 if they are lost.
 	expires queue.Millis
+	// turn, unless nil, passes one token among the settlements that must not overlap.
+	turn chan struct{}
 }
 
 // send carries out a settlement, and reports whether it has finished. It runs outside the dispatcher's loop.
 func (s *settler) send(ctx context.Context, e Event, consumer *consume.TriggerService, what settlement) bool {
+	if what.turn != nil {
+		<-what.turn
+		defer func() { what.turn <- struct{}{} }()
+	}
 	request := func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
 		switch {
 		case what.opts == nil:
@@ -246,6 +293,14 @@ func (s *settler) send(ctx context.Context, e Event, consumer *consume.TriggerSe
 		writes := &s.service.newest().Waker.writes
 		writesBefore := writes.Load()
 		errs, err := s.service.withConsumer(ctx, e, consumer, request)
+		if what.opts != nil && what.opts.DeadLetter {
+			if refused := refusedDeadLetters(what.receipts, errs, err); len(refused) > 0 {
+				ordinary := *what.opts // otherwise the messages and their keys would wait for the claim to expire, and lose their reason
+				ordinary.DeadLetter = false
+				what.receipts, what.opts = refused, &ordinary
+				continue
+			}
+		}
 		what.receipts = unsettled(what.receipts, errs)
 		if len(what.receipts) == 0 {
 			return true
@@ -275,7 +330,7 @@ func (s *settler) settle(ctx context.Context, what settlement) {
 		return
 	}
 	consumer, e, opts := s.view.consumer, s.view.event, what.opts
-	undoes := opts != nil && opts.Delay == 0 && opts.Reason == ""
+	undoes := opts != nil && opts.Delay == 0 && opts.Reason == "" && !opts.DeadLetter
 	if undoes {
 		s.undoing++
 	}

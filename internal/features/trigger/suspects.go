@@ -119,7 +119,7 @@ func (s *suspects) recordCall(j *job, o *outcome, now queue.Millis) {
 	if !j.suspect {
 		return
 	}
-	s.lastSucceeded = o.failed == 0
+	s.lastSucceeded = o.faults() == 0
 	if !s.lastSucceeded {
 		s.yieldUntil = max(s.yieldUntil, now.Add(now.Sub(j.started)))
 	}

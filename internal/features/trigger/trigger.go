@@ -137,6 +137,10 @@ type Result struct {
 	Failed []int
 	// Results are stored with the acks of their messages, and are in the order of those. The results of failed messages are discarded.
 	Results []MessageResult
+	// Releases say how some of the Failed messages are released. The others are ordinary failures.
+	Releases []MessageRelease
+	// Progress is stored before the messages are settled, whatever their outcome.
+	Progress []MessageProgress
 	// Reason says why messages have failed, or why the target has dead-lettered them. It must contain no secret or payload.
 	Reason string
 	// Acked says that a Forwarder has already acknowledged the messages that did not fail.

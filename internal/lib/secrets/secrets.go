@@ -40,7 +40,11 @@ func Mask(environ []string, text string) string {
 		return ""
 	}
 	m := NewMasker(environ)
-	return string(append(m.Next([]byte(text)), m.Flush()...))
+	var masked []byte
+	for chunk := range slices.Chunk([]byte(text), 32<<10) { // a Masker needs several times the memory of what it is given
+		masked = append(masked, m.Next(chunk)...)
+	}
+	return string(append(masked, m.Flush()...))
 }
 
 // Masker replaces credentials in a stream. It is not safe for concurrent use.

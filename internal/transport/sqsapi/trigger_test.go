@@ -26,6 +26,11 @@ type queueHandler func(ctx context.Context, records []types.Message) ([]types.Me
 // runTrigger serves a queue with a trigger for some time, in another process than that of f. The first call goes to handle,
 // and the others succeed. It returns the second and the bodies of each call.
 func (f *fixture) runTrigger(name string, duration time.Duration, handle queueHandler) string {
+	return f.runReleasingTrigger(name, duration, nil, handle)
+}
+
+// runReleasingTrigger is runTrigger with an entry in spillwayReleases for the first message that fails, unless release is nil.
+func (f *fixture) runReleasingTrigger(name string, duration time.Duration, release fields, handle queueHandler) string {
 	var calls []string // the concurrency is 1
 	var start time.Time
 	command := func(ctx context.Context, _ *trigger.Batch, in io.Reader, out io.Writer) error {
@@ -40,7 +45,12 @@ func (f *fixture) runTrigger(name string, duration time.Duration, handle queueHa
 		for _, m := range failed {
 			items = append(items, fields{"itemIdentifier": m.MessageId})
 		}
-		return errors.Join(err, json.NewEncoder(out).Encode(fields{"batchItemFailures": items}))
+		response := fields{"batchItemFailures": items}
+		if release != nil {
+			release["itemIdentifier"] = failed[0].MessageId
+			response["spillwayReleases"] = []fields{release}
+		}
+		return errors.Join(err, json.NewEncoder(out).Encode(response))
 	}
 	targets := target.New(target.Options{Region: "eu-west-1", Commands: map[string]target.Command{"c": command}})
 	triggers := f.shared.NewProcess(func(d *system.Deps) { d.Triggers.Target = targets.Target }).Triggers
@@ -108,6 +118,31 @@ func TestTriggerBehavesLikeAnEventSourceMapping(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestPostponementCostsTheRestOfAFIFOGroupNoReceive(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		dead := f.create("dead.fifo")
+		q := f.create("q.fifo", "VisibilityTimeout", "20", "RedrivePolicy", redriveTo("dead.fifo", 1))
+		f.send(q, "a/1")
+		f.send(q, "a/2")
+		failAll := func(_ context.Context, records []types.Message) ([]types.Message, error) { return records, nil }
+		calls := f.runReleasingTrigger("q.fifo", time.Minute, fields{"delay": 7, "countDelivery": false}, failAll)
+		f.wantEqual([]string{calls, f.counts(dead)}, []string{"0: a/1 a/2, 7: a/1 a/2", "0 0 0"})
+	})
+}
+
+func TestRequestedDeadLetterBeatsAChangedVisibility(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		dead := f.create("dead")
+		q := f.create("q", "RedrivePolicy", redriveTo("dead", 5))
+		f.send(q, "a", "b")
+		f.runReleasingTrigger("q", time.Second, fields{"deadLetter": true}, func(_ context.Context, records []types.Message) ([]types.Message, error) {
+			f.wantEqual(f.changeVisibility(q, records[0], 600), "")
+			return records[:1], nil
+		})
+		f.wantEqual([]string{f.counts(q), bodies(f.receive(dead, 10))}, []string{"0 0 0", "a"})
+	})
 }
 
 func TestTriggerHandleOutlivesItsCall(t *testing.T) {

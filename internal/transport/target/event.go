@@ -72,6 +72,8 @@ type event struct {
 	// ids holds the messageId of each record. The records were rendered from messages.
 	ids      []string
 	messages []trigger.Message
+	// async is set if the event hands a job over, so that the response says only whether that was accepted.
+	async bool
 }
 
 // event renders as many messages as fit into one call, and at least one, starting with b.Messages[from].

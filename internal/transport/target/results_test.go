@@ -3,14 +3,16 @@ package target
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/features/trigger"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func TestResultsInAResponse(t *testing.T) {
@@ -20,6 +22,9 @@ func TestResultsInAResponse(t *testing.T) {
 	second := func(fields string) string {
 		return `{"spillwayResults":[` + first + `,{"itemIdentifier":"ID1"` + fields + `}]}`
 	}
+	notAList := errors.New(`spillwayResults is not a list of {"itemIdentifier": messageId, ...}`)
+	repeated := errors.New("spillwayResults has more than one entry for the message")
+	unmatched := errors.New("an itemIdentifier in spillwayResults is missing, or is not a messageId of the event")
 	secondFailsWith := func(err error) trigger.Result { return trigger.Result{Results: results{stored, {Index: 1, Err: err}}} }
 	for response, want := range map[string]trigger.Result{
 		`{"body":"a","result":"b","source":"spillway-results"}`: {},
@@ -38,11 +43,11 @@ func TestResultsInAResponse(t *testing.T) {
 		second(`,"body":"","object":"a"`):     secondFailsWith(errResultBodies),
 		second(`,"object":""`):                secondFailsWith(errResultObject),
 		second(`,"headers":{"":"v"}`):         secondFailsWith(errResultHeaders),
-		second(`},{"itemIdentifier":"ID1"`):   secondFailsWith(errResultRepeated),
+		second(`},{"itemIdentifier":"ID1"`):   secondFailsWith(repeated),
 
-		`{"spillwayResults":[` + first + `,{"itemIdentifier":"other"}]}`: secondFailsWith(errResultUnmatched),
-		`{"spillwayResults":` + first + `}`:                              {Results: results{{Err: errResultsNotAList}, {Index: 1, Err: errResultsNotAList}}},
-		"a log line\n" + second(``):                                      {Err: errResultsUnparsed},
+		`{"spillwayResults":[` + first + `,{"itemIdentifier":"other"}]}`: secondFailsWith(unmatched),
+		`{"spillwayResults":` + first + `}`:                              {Results: results{{Err: notAList}, {Index: 1, Err: notAList}}},
+		"a log line\n" + second(``):                                      {Err: errEntriesUnparsed},
 	} {
 		post := startWebhook(t, func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, strings.ReplaceAll(response, `"ID`, `"`+segment+"-"))
@@ -53,8 +58,7 @@ func TestResultsInAResponse(t *testing.T) {
 				*r = trigger.MessageResult{Index: r.Index, Err: r.Err}
 			}
 		}
-		// Unlike reflect.DeepEqual, this compares the errors by identity.
-		if fmt.Sprintf("%#v", got) != fmt.Sprintf("%#v", want) {
+		if !reflect.DeepEqual(got, want) {
 			t.Errorf("%s:\ngot  %+v\nwant %+v", response, got, want)
 		}
 	}
@@ -95,9 +99,16 @@ func TestOutputOfACommandIsAResultOnlyIfItSucceeds(t *testing.T) {
 func FuzzParseResponse(f *testing.F) {
 	f.Add(secondFails)
 	f.Add(`{"spillwayResults":[{"itemIdentifier":"a","body":"x"},{"itemIdentifier":"a","bodyBase64":"eA=="},{"itemIdentifier":"b","object":"c"}]}`)
+	f.Add(`{"spillwayReleases":[{"itemIdentifier":"b","delay":1e30},{"itemIdentifier":"a","deadLetter":true}],"spillwayProgress":[{"itemIdentifier":"a"}]}`)
 	f.Fuzz(func(t *testing.T, response string) {
 		e, previous := event{ids: []string{"a", "b", "a"}}, -1
-		for _, r := range e.parseResponse([]byte(response)).Results {
+		got := e.parseResponse([]byte(response))
+		for _, r := range got.Releases {
+			if !slices.Contains(got.Failed, r.Index) || r.Delay < 0 || r.Delay > queue.MaxReleaseDelay {
+				t.Fatalf("got the release %+v with the failures %v", r, got.Failed)
+			}
+		}
+		for _, r := range got.Results {
 			if r.Index <= previous || r.Index >= len(e.ids) {
 				t.Fatalf("got a result for message %d after one for %d", r.Index, previous)
 			}
