@@ -14,7 +14,7 @@ print("log:", *(message.body.decode() for message in read(client, "orders")))
 
 
 def bill(message: Message) -> None:
-    print(message.key.decode(), message.body.decode(), flush=True)
+    print(message.key_text, message.text(), flush=True)
 
 
 consumer = Consumer(client, "orders", "billing", bill, concurrency=8)

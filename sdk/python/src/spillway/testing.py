@@ -10,6 +10,7 @@ from json import loads
 from typing import Any, Literal, TypedDict, Unpack
 
 from ._api.base import log
+from ._handling.cancellation import handled_message
 from ._handling.middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware
 from ._handling.outcomes import NotRunError, release_for
 from ._handling.received import PROGRESS_HEADER, Message
@@ -106,6 +107,7 @@ def cancel_job(message: Message) -> None:
     message.cancelled.set()
     if task := _tasks.get(message):
         task.get_loop().call_soon_threadsafe(_cancel_task, message)
+    message.cancelled.end_waits()
 
 
 def _cancel_task(message: Message) -> None:
@@ -180,10 +182,12 @@ class _Attempt:
         self._before = message.last_attempt, message._report  # a test may use the message again, with other options
         message.last_attempt = _is_last_attempt(message, self._options)
         message._report = lambda value: self._progress.append(loads(value))
+        self._token = handled_message.set(message)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._message.last_attempt, self._message._report = self._before
+        handled_message.reset(self._token)
         self._message._end_handler()
 
     def returned(self, value: object) -> Outcome:

@@ -12,7 +12,7 @@ from typing import Concatenate, Self, Unpack, cast
 from .._bodies.downloads import Origin
 from .._bodies.sources import Body
 from .._bodies.uploads import OnProgress, UploadedObject
-from .._handling.outcomes import Release, truncate_reason
+from .._handling.outcomes import Release, safe_reason
 from .._handling.received import Message, receive
 from .._handling.results import ack_with_result
 from .._jobs.jobs import JobReference, extend_job, job_request, send_ack
@@ -415,11 +415,11 @@ class AsyncClient(BaseClient):
     async def retry_job(self, job: JobReference, *, delay: float | timedelta | None = None, reason: str = "") -> None:
         """Fails a job's attempt. It is retried after `delay`, or by default after the subscription's backoff."""
         seconds = None if delay is None else validate_seconds("delay", delay)
-        await job_request(self, job, "release", Release(seconds, truncate_reason(reason)).fields())
+        await job_request(self, job, "release", Release(seconds, safe_reason(reason)).fields())
 
     async def dead_letter_job(self, job: JobReference, reason: str = "") -> None:
         """Moves a job's message to the dead-letter topic."""
-        await job_request(self, job, "release", Release(None, truncate_reason(reason), dead_letter=True).fields())
+        await job_request(self, job, "release", Release(None, safe_reason(reason), dead_letter=True).fields())
 
     async def extend_job(self, job: JobReference, seconds: float | timedelta) -> bool:
         """Makes a job's claim end this long from now, up to 12 hours. Returns whether the job is cancelled."""

@@ -12,6 +12,7 @@ from typing import Protocol
 
 from .._api.base import SETTINGS_MEDIA_TYPE, BaseClient, ThreadedView, log, names_in, subscription_route
 from .._handling.attempts import Invoke
+from .._handling.secrets import mask
 from .._handling.workers import StoppedError, Workers
 from .._runtime import Wakeup, run_blocking, start_thread
 from ..errors import SpillwayError, new_error
@@ -57,7 +58,7 @@ class Supervisor:
         except BaseException as error:
             self._error = error
             # An application that runs the consumer as a background task may never look at its result.
-            log.error("%s: the consumer has failed: %s: %s", names_in(self._path), type(error).__name__, error)
+            log.error("%s: the consumer has failed: %s", names_in(self._path), mask(f"{type(error).__name__}: {error}"))
             raise
         finally:
             self._ended = True

@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, Self
 
@@ -11,6 +12,7 @@ from .._runtime import wait_blocking, wait_in_loop
 from .._telemetry.tracing import Telemetry
 from ..errors import JobCancelledError, new_error
 from ..types import Json
+from .cancellation import handled_message
 from .deliveries import JOBS, RESULTS, Delivery, Reports
 from .outcomes import (
     NOT_DOWNLOADED,
@@ -18,9 +20,9 @@ from .outcomes import (
     DownloadUnavailableError,
     Release,
     Retry,
+    Trace,
     completed,
     release_for,
-    stack_trace_of,
     unwrap,
 )
 from .received import OTHER_PROCESS, Message
@@ -51,6 +53,7 @@ async def call_handler(
     delivery.message = message
     if delivery.reporter:
         message._report = partial(report_progress, delivery.reporter, delivery, os.getpid())
+    token = handled_message.set(message)
     try:
         if scope := telemetry.processing(message):
             with scope:
@@ -65,6 +68,8 @@ async def call_handler(
         return error
     finally:
         delivery.message = None
+        with suppress(ValueError):  # the garbage collector closes a coroutine in another context
+            handled_message.reset(token)
         if message._remote or message._path:
             message._end_handler()
         if delivery.task:
@@ -117,15 +122,16 @@ def report_failure(
     if release.postponed:
         log.debug("message %s (%s) is postponed by %g s", message_id, names_in(path), release.delay)
         return release
+    trace = Trace.of(error)
     if stack_traces:
-        release = release._replace(stack_trace=stack_trace_of(error))
-    log.warning(
-        "message %s (%s) failed in attempt %d: %s; %s",
-        message_id,
-        names_in(path),
-        attempt,
-        release.reason,
-        release.describe(delivery.entry.get("last_attempt", False)),
-        exc_info=None if isinstance(error, Retry | DeadLetter) else error,
-    )
+        release = release._replace(stack_trace=trace.shortened())
+    outcome = release.describe(delivery.entry.get("last_attempt", False))
+    text = "message %s (%s) failed in attempt %d: %s; %s"
+    arguments = message_id, names_in(path), attempt, release.reason, outcome
+    if isinstance(error, Retry | DeadLetter):
+        log.warning(text, *arguments)
+    elif trace.has_secrets:  # a log's formatter would render the exception itself, unmasked
+        log.warning(f"{text}\n%s", *arguments, "\n".join(trace.parts))
+    else:
+        log.warning(text, *arguments, exc_info=error)
     return release

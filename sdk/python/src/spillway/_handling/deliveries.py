@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Protocol
 
 from .._bodies.downloads import RemoteBody
 from ..types import Json
-from .received import Cancellation, Message
+from .cancellation import Cancellation
+from .received import Message
 
 if TYPE_CHECKING:
     from .results import EncodedResult, ResultEncoder
@@ -82,7 +83,7 @@ class Delivery:
             return
         self.cancelled_at = now
         message._timeout_error = self.timeout_error
-        self.cancellation = cancellation = message._cancellation()
+        self.cancellation = cancellation = message.cancelled
         cancellation.set()
         if self.encoder:
             self.encoder.cancel()
@@ -93,10 +94,11 @@ class Delivery:
             if message._remote.has_transfers():  # a thread that waits for the body gets an error
                 cancellation.was_seen = True
             message._remote.cancel_transfers()
+        cancellation.end_waits()
 
     def _cancel_task(self) -> None:
         if self.task and self.message:  # otherwise the task has continued with another message
-            self.message._cancellation().was_seen = True
+            self.message.cancelled.was_seen = True
             self.task.cancel()
 
 

@@ -15,6 +15,7 @@ from .._api.base import log
 from .._values.encoding import validate_seconds
 from .._values.times import to_seconds
 from ..types import Json
+from .secrets import Masker, mask
 
 FIRST_BACKOFF, MAX_BACKOFF = 1, 600
 JITTER_STEPS = 16  # few, because messages with the same delay share a release request
@@ -172,23 +173,35 @@ def reason_of(error: BaseException) -> str:
         text = ""
     if not (text and isinstance(error, DeadLetter)):
         text = f"{type(error).__name__}: {text}" if text else type(error).__name__
-    return truncate_reason(text)
+    return safe_reason(text)
 
 
-def truncate_reason(text: str) -> str:
-    """Returns a reason within the server's limit of 256 bytes."""
-    return text.encode(errors="replace")[:256].decode(errors="ignore")
+def safe_reason(text: str) -> str:
+    """Returns a reason without secrets, and within the server's limit of 256 bytes."""
+    return mask(text).encode(errors="replace")[:256].decode(errors="ignore")
 
 
-def stack_trace_of(error: BaseException) -> str | None:
-    """Returns the traceback of an error and its causes, within the server's limit."""
-    try:
-        parts = traceback.format_exception(type(error), error, handler_frames(error.__traceback__))
-    except Exception:  # the message must be released anyway
-        return None
-    # Each part is limited first, so that a long error message does not displace the frames.
-    text = "".join(truncate_middle(part, MAX_STACK_TRACE_BYTES // 4) for part in parts)
-    return truncate_middle(text.rstrip(), MAX_STACK_TRACE_BYTES)
+class Trace(NamedTuple):
+    """The traceback of an error and its causes, without secrets."""
+
+    parts: list[str]
+    has_secrets: bool  # the error itself has some, or may have
+
+    @classmethod
+    def of(cls, error: BaseException) -> Trace:
+        try:
+            lines = traceback.format_exception(type(error), error, handler_frames(error.__traceback__))
+        except Exception:  # the message must be released anyway
+            return cls([], has_secrets=True)
+        original = [part.removesuffix("\n") for part in lines]
+        masked = list(map(Masker().mask, original))
+        return cls(masked, masked != original)
+
+    def shortened(self) -> str:
+        """Returns the text within the server's limit."""
+        # Each part is limited first, so that a long error message does not displace the frames.
+        text = "\n".join(truncate_middle(part, MAX_STACK_TRACE_BYTES // 4) for part in self.parts)
+        return truncate_middle(text.rstrip(), MAX_STACK_TRACE_BYTES)
 
 
 def handler_frames(frames: TracebackType | None) -> TracebackType | None:

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from datetime import datetime, timedelta
 from functools import cached_property, partial
 from pathlib import Path
-from threading import Event
 from typing import Any, BinaryIO
 
 from .._api.base import BaseClient
@@ -32,32 +31,16 @@ from .._runtime import Wait, in_thread, new_lock, run_blocking, start_thread, wa
 from .._values.encoding import CONTENT_TYPE, bytes_of, encode_progress
 from ..errors import api_error, new_error
 from ..types import Json
+from .cancellation import Cancellation, Stopping
 
 Content = bytes | Spool | RemoteBody  # the last has not been downloaded
-PROCESS_LOCAL = ("_cancelled", "_job", "_origin", "_remote", "_path", "_path_lock", "_remove_path")
+PROCESS_LOCAL = ("_cancelled", "_stopping", "_job", "_origin", "_remote", "_path", "_path_lock", "_remove_path")
 PROGRESS_HEADER = "spillway-progress"
 NO_PROGRESS = "progress works only in the handler of a job queue"
 OTHER_PROCESS = (
     "progress works only in the handler's own process: pass message.job_reference() to the other process, and call "
     "client.report_progress there"
 )
-
-
-class Cancellation(Event):
-    """An event that records whether anybody has seen it set. A handler that has not cannot have given up early."""
-
-    was_seen = False
-
-    def is_set(self) -> bool:
-        return self._record(super().is_set())
-
-    def wait(self, timeout: float | None = None) -> bool:
-        return self._record(super().wait(timeout))
-
-    def _record(self, is_set: bool) -> bool:
-        if is_set:
-            self.was_seen = True
-        return is_set
 
 
 class Message:
@@ -75,6 +58,8 @@ class Message:
     """Whether the message is dead-lettered if this attempt fails."""
     job_cancelled: bool = False
     """Whether `cancelled` is set because somebody has cancelled the job."""
+    _cancelled: Cancellation | None = None
+    _stopping: Stopping | None = None
     _report: Callable[[bytes], None] | str = NO_PROGRESS  # takes progress as JSON; otherwise why there can be none
     _timeout_error: TimeoutError | None = None  # set when the handler has exceeded its timeout
     _job: StartedJob | None = None  # set in the handler of an asynchronous trigger
@@ -134,6 +119,11 @@ class Message:
             return ""
         positions, offset = self._position
         return positions.at(offset)
+
+    @property
+    def key_text(self) -> str:
+        """The key as the text that was sent. Bytes that are not UTF-8 become surrogates, so keys stay distinct."""
+        return self.key.decode(errors="surrogateescape")
 
     @property
     def content_type(self) -> str | None:
@@ -263,13 +253,26 @@ class Message:
             self._path = self._remove_path = None
 
     @property
-    def cancelled(self) -> Event:
-        """Is set when the handler should give up, because of a cancel, a timeout, a stop or a lost claim."""
-        return self._cancellation()
+    def cancelled(self) -> Cancellation:
+        """An Event that is set when the handler should give up: after a cancel, a timeout, a drain or a lost claim.
 
-    def _cancellation(self) -> Cancellation:
-        event: Cancellation = vars(self).get("_cancelled") or vars(self).setdefault("_cancelled", Cancellation())
-        return event
+        It is true only if it is set.
+        """
+        if self._cancelled is None:
+            vars(self).setdefault("_cancelled", Cancellation())  # two threads may ask at once
+        assert self._cancelled is not None
+        return self._cancelled
+
+    @property
+    def stopping(self) -> Stopping:
+        """An Event that is set, and true, once the worker has begun to stop.
+
+        The handler may still finish. If it raises instead, the job returns to its queue without using up an attempt.
+        """
+        if self._stopping is None:
+            vars(self).setdefault("_stopping", Stopping())
+        assert self._stopping is not None
+        return self._stopping
 
     def progress(self, value: object) -> None:
         """Reports how far the job has come, for its status and its next attempt. It never blocks, so call it freely.
@@ -312,7 +315,7 @@ class Message:
         return self._job
 
     def __getstate__(self) -> Json:
-        """Leaves out files, connections and the event, so that a handler can pass the message to another process."""
+        """Leaves out files, connections and events, so that a handler can pass the message to another process."""
         body = self.body
         state = {name: value for name, value in vars(self).items() if name not in PROCESS_LOCAL}
         return state | {"_content": body, "_receipt": None, "_report": OTHER_PROCESS}

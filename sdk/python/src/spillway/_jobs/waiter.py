@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Protocol
 
 from .._api.base import MAX_WAIT, MIN_ATTEMPT_TIMEOUT, BaseClient, Call, backoff_delays
+from .._handling.cancellation import wait_unless_cancelled
 from .._http.aborts import Abort, AbortedError
 from .._http.http1 import REQUEST_TIMEOUT
 from .._runtime import Signal, new_lock
@@ -103,7 +104,7 @@ async def wait_for_job(client: BaseClient, route: Route, id: str, timeout: float
         try:
             if not waiter.add(wait):
                 continue
-            await wait.signal.wait(wait.timeout + LAST_CHECK_TIMEOUT)
+            await wait_unless_cancelled(wait.signal, wait.timeout + LAST_CHECK_TIMEOUT)
         finally:
             waiter.remove(wait)
         if isinstance(wait.outcome, tuple):

@@ -17,6 +17,7 @@ from .._api.base import (
     with_query,
 )
 from .._bodies.downloads import Origin
+from .._handling.cancellation import wait_unless_cancelled
 from .._handling.received import Message, receive
 from .._values.encoding import bytes_of
 from ..errors import SpillwayError, new_error
@@ -195,4 +196,4 @@ async def wait_for_end(
             next_at = max(next_at, time.monotonic() + error.retry_after)
         if time.monotonic() >= deadline:
             raise timeout_error(action, seconds, failure)
-        await client._runtime.sleep(max(min(next_at, deadline) - time.monotonic(), 0))
+        await wait_unless_cancelled(client._runtime.new_signal(), max(min(next_at, deadline) - time.monotonic(), 0))
