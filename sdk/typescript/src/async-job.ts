@@ -5,6 +5,7 @@ import { ClaimLostError, type Failure, jobCancelled, type Results, SpillwayError
 import type { Message } from "./messages.js";
 import { StoppedError } from "./outcomes.js";
 import type { Json } from "./platform.js";
+import { randomId } from "./random.js";
 import { retryBatch } from "./retry.js";
 import type { Reference } from "./stored-body.js";
 import type { Subscription } from "./subscription.js";
@@ -58,7 +59,7 @@ export async function startJob<T>(target: Target<T>, record: JobRecord, period: 
   if (!target.hasAddress) throw toError({ code: "no_endpoint", message: `an asynchronous job cannot start, because ${NO_ADDRESS}` });
   const { entry, jobTimeout } = record;
   const subscription = target.subscriptionOf(record);
-  const token = crypto.randomUUID();
+  const token = randomId();
   const start = (references: boolean, seconds: number): Promise<StartResult> =>
     sendStart(subscription, { receipts: [entry.receipt], start: token, visibility_timeout: jobTimeout, references }, seconds);
   let result = await start(entry.reference !== undefined, period);

@@ -1,10 +1,11 @@
 // Requests for which a retry can act differently, or get another response, if an earlier attempt has taken effect.
 import type { Connection } from "./connection.js";
 import { mayHaveTakenEffect, NotFoundError, toError } from "./errors.js";
+import { encodeJson } from "./json.js";
 import type { Json } from "./platform.js";
 import { canRetry, retry } from "./retry.js";
 import type { Position } from "./schemas.js";
-import { encodeRequest, typeTag } from "./validate.js";
+import { typeTag } from "./validate.js";
 
 /** The largest assumed error of the estimate of the server's time. */
 const CLOCK_SLACK_MS = 60_000;
@@ -14,7 +15,7 @@ const CLOCK_SLACK_MS = 60_000;
  * Unless the change is idempotent, it is retried only while no attempt can have taken effect.
  */
 export function change<T>(connection: Connection, method: string, path: string, body?: Json, { idempotent = true } = {}): Promise<T> {
-  const text = body && encodeRequest(body);
+  const text = body && encodeJson(body);
   let uncertain = false;
   return retry(connection.retryFor, async (timeout) => {
     try {

@@ -3,8 +3,10 @@ import { change, isFixed, remove } from "./changes.js";
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
 import { cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
 import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
+import { fromEnvironment } from "./environment.js";
 import { isRetryable, JobCancelledError, type Results, toError, unexpectedResponse } from "./errors.js";
 import { TIMEOUT } from "./http.js";
+import { encodeJson } from "./json.js";
 import { type Found, type JobQuery, type JobResult, LOOKUP_OPTIONS, type LookupOptions, Lookups, WAIT_OPTIONS } from "./lookup.js";
 import { type Entry, type Message, toMessage } from "./messages.js";
 import { type Sent, validateOptions } from "./outgoing.js";
@@ -20,7 +22,7 @@ import { type ReferenceOptions, submitReference, type UploadedObject } from "./s
 import { type Body, toSource } from "./sources.js";
 import { traceResult } from "./tracing.js";
 import { type PresignedUpload, UPLOAD_OPTIONS, UPLOAD_REQUEST, Uploader, type UploadOptions, type UploadRequest } from "./upload.js";
-import { BOOLEAN, encodeRequest, NAME, NUMBER, optional, type Rule, STRING, validate } from "./validate.js";
+import { BOOLEAN, NAME, NUMBER, optional, type Rule, STRING, validate } from "./validate.js";
 import type { WaitOptions } from "./waiter.js";
 
 function pathPart(field: string, value: string): string {
@@ -60,14 +62,6 @@ export type JobReference = { topic: string; subscription: string; receipt: strin
 /** Settings with any values, such as parsed JSON. The compiler still rejects a misspelled name in an object literal. */
 type Untyped<Config> = { [Name in keyof Config]?: unknown };
 
-/** A request body that is already JSON text. */
-export class Encoded {
-  [field: string]: unknown;
-  constructor(readonly text: string) {}
-}
-
-const encode = (body?: Json): string | undefined => body && (body instanceof Encoded ? body.text : encodeRequest(body));
-
 /** Returns the seconds for which a request asks the server to wait, which its timeout must allow for. */
 function pollWait(path: string, body?: Json): number {
   const wait = Number(body?.wait ?? new URLSearchParams(path.split("?")[1]).get("wait"));
@@ -91,7 +85,9 @@ export class Client {
   /** The headers of the jobs that `readJob` has read, so that their results continue their traces. */
   readonly #jobHeaders = new WeakMap<JobReference, Strings | undefined>();
 
-  constructor(endpoint: string | readonly string[] = "http://127.0.0.1:8080", options: ClientOptions = {}) {
+  /** Without `endpoint`, it uses SPILLWAY_ENDPOINT, with SPILLWAY_TOKEN unless `options` has credentials, or else http://127.0.0.1:8080. */
+  constructor(endpoint?: string | readonly string[], options: ClientOptions = {}) {
+    if (endpoint === undefined) [endpoint, options] = fromEnvironment(options);
     validate({ endpoint }, { endpoint: ENDPOINT });
     // After 600 seconds, the server would not recognize a producer's retry.
     if (!((options.retry_for ?? 0) <= 600)) throw new RangeError("retry_for must be at most 600 seconds");
@@ -521,7 +517,7 @@ export class Client {
    * The request is retried while it, or any entry of its `results`, fails with a retryable error, until `signal` aborts.
    */
   async call<T = Json>(method: string, path: string, body?: Json, signal?: AbortSignal): Promise<T> {
-    const text = encode(body);
+    const text = body && encodeJson(body);
     const wait = pollWait(path, body);
     const attempt = async (timeout: number): Promise<Json> => {
       const { json } = await this.#connection.send(method, path, text, { signal, timeout: Math.min(timeout + wait, TIMEOUT) });
@@ -532,7 +528,7 @@ export class Client {
 
   /** Sends a request without retries, and returns the decoded response. */
   async callOnce<T = Json>(method: string, path: string, json?: Json, signal?: AbortSignal): Promise<T> {
-    const reply = await this.#connection.send<T>(method, path, encode(json), { signal });
+    const reply = await this.#connection.send<T>(method, path, json && encodeJson(json), { signal });
     return reply.json;
   }
 

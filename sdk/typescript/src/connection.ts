@@ -2,7 +2,8 @@
 import { Affinity } from "./affinity.js";
 import { CertificateError, isRetryable, markUnsent, toError, UnavailableError, unexpectedResponse } from "./errors.js";
 import type { Results, SpillwayError } from "./errors.js";
-import { type Exchange, exchange, origin, parseObject, parseUrl, redirectTarget, responseError, TIMEOUT, validateRequest } from "./http.js";
+import { type Exchange, exchange, mayBeCutOff, origin, parseObject, parseUrl, redirectTarget, responseError } from "./http.js";
+import { throwNoResponse, TIMEOUT, validateRequest } from "./http.js";
 import { abortable, type ApiResponse, type Authorities, type Fetch, type HttpRequest, type Json, platform, type Strings } from "./platform.js";
 import { callHook } from "./report.js";
 import { CredentialsError, detect, type Signer, sigV4 } from "./sigv4.js";
@@ -189,6 +190,7 @@ export class Connection {
     const request = (): string => `${method} ${origin(address.url)}${path.split("?")[0]}`;
     if (!response.ok) throw responseError(response, text, request(), this.#hasCredentials(address));
     const json: (Partial<Results> & { uploads?: Results["results"] }) | undefined = parseObject(text || "{}");
+    if ((!json || !text) && method !== "HEAD" && mayBeCutOff(response)) throwNoResponse("the response was cut off", origin(address.url));
     if (!json) throw unexpectedResponse(request());
     this.#affinity.learn(address, path, response);
     const { headers } = response;

@@ -2,8 +2,9 @@
 import { change } from "./changes.js";
 import type { Connection } from "./connection.js";
 import { type Failure, SpillwayError, toError } from "./errors.js";
-import { MESSAGE_OPTIONS, randomId, toBase64, validateOptions } from "./outgoing.js";
+import { MESSAGE_OPTIONS, toBase64, validateOptions } from "./outgoing.js";
 import { type Bytes, platform, type Strings } from "./platform.js";
+import { randomId } from "./random.js";
 import { retry } from "./retry.js";
 import type { ReplaceResult } from "./schemas.js";
 import { sendOne } from "./sending.js";

@@ -122,6 +122,10 @@ export function parseObject(text: string): Json | undefined {
   }
 }
 
+/** Without a length, JSON may end where its connection does, and the runtime cannot tell whether it is complete. */
+export const mayBeCutOff = ({ status, headers }: ApiResponse): boolean =>
+  status !== 204 && headers.get("Content-Length") === null && /json/i.test(headers.get("Content-Type") ?? "");
+
 /** Returns the error that an unsuccessful response stands for. `request` names the server and the resource. */
 export function responseError({ status, headers }: ApiResponse, text: string, request?: string, hasCredentials = true): SpillwayError {
   const json = parseObject(text);

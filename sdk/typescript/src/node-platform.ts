@@ -8,6 +8,7 @@ import zlib from "node:zlib";
 import { nodeFiles } from "./node-files.js";
 import { nodeTransport } from "./node-transport.js";
 import { platform, type Strings } from "./platform.js";
+import { randomId } from "./random.js";
 
 /** Replaces the defaults of `platform`. Optional dependencies are resolved from the file `entryPoint`. */
 export function useNodePlatform(entryPoint: string): void {
@@ -21,7 +22,7 @@ export function useNodePlatform(entryPoint: string): void {
   platform.fromText = (text) => Buffer.from(text);
   platform.fromBase64 = (text) => Buffer.from(text, "base64");
   platform.toBase64 = (bytes) => (Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)).toString("base64");
-  platform.newPollId = () => crypto.randomUUID();
+  platform.newPollId = randomId;
   let name: string | undefined;
   platform.processName = () => (name ??= processName());
   platform.onExit = onExit;

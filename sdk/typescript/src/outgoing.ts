@@ -56,17 +56,8 @@ export const withContentType = (headers: Strings | undefined, type: string | und
 export const toBase64 = (data: string | Uint8Array): string =>
   platform.toBase64(typeof data === "string" ? platform.fromText(data) : Uint8Array.from(data));
 
-export function encodeJson(value: unknown): string {
-  const text: string | undefined = JSON.stringify(value);
-  if (text === undefined) throw new TypeError(`JSON cannot represent a value of the type ${typeof value}`);
-  return text;
-}
-
 /** Measures fields as API Gateway passes them to Lambda: JSON-encoded a second time. */
 export const encodedLength = (fields: string): number => (fields ? platform.fromText(JSON.stringify(fields)).length : 0);
-
-/** Unlike crypto.randomUUID, getRandomValues also exists in pages that are served without TLS. */
-export const randomId = (): string => platform.toBase64(crypto.getRandomValues(new Uint8Array(18)));
 
 export function reportWarnings(connection: Connection, topic: string, codes: string[]): void {
   for (const code of new Set(codes)) connection.warnOnce(`topic ${topic}: ${code}${WARNINGS[code] ? `: ${WARNINGS[code]}` : ""}`);

@@ -128,7 +128,13 @@ export const platform: Platform = {
 };
 
 /** Reads an environment variable, in runtimes that have them. */
-export const variable = (name: string): string | undefined => (globalThis as { process?: { env: Partial<Strings> } }).process?.env[name];
+export function variable(name: string): string | undefined {
+  try {
+    return (globalThis as { process?: { env?: Partial<Strings> } }).process?.env?.[name];
+  } catch {
+    return undefined; // Deno throws without the permission
+  }
+}
 
 /** Returns the file system, for the function `caller`. */
 export function requireFiles(caller: string): Files {

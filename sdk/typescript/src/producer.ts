@@ -1,14 +1,16 @@
 // An idempotent producer that batches messages.
-import { type Client, CLIENT, connection, Encoded, route, uploader } from "./client.js";
-import { describeError, type Results, toError, TooLargeError, unexpectedResponse } from "./errors.js";
+import { type Client, CLIENT, connection, route, uploader } from "./client.js";
+import { describeError, toError, TooLargeError } from "./errors.js";
 import { FlushTracker, type Generation } from "./flush.js";
+import { encodeJson } from "./json.js";
 import { keyInBody } from "./key-rule.js";
 import { ObservedPromise } from "./observed-promise.js";
-import { encodedLength, encodeJson, INLINE_BYTES } from "./outgoing.js";
-import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, type Sent, toBase64, validateOptions, withContentType } from "./outgoing.js";
+import { encodedLength, INLINE_BYTES } from "./outgoing.js";
+import { mergeHeaders, MESSAGE_OPTIONS, reportWarnings, type Sent, toBase64, validateOptions, withContentType } from "./outgoing.js";
 import { type Json, platform, sleep, type Strings } from "./platform.js";
 import { callHook } from "./report.js";
 import { referenceFields } from "./sending.js";
+import { Sequencer } from "./sequencer.js";
 import { type Body, readAll, type Source, toSource } from "./sources.js";
 import { type SendSpan, traceSend } from "./tracing.js";
 import { BODY_OPTIONS } from "./upload.js";
@@ -71,7 +73,7 @@ const base64Length = (size: number): number => 4 * Math.ceil(size / 3);
  * `T` is the type of the values that `sendJson` takes.
  */
 export class Producer<T = unknown> {
-  readonly #id = randomId();
+  readonly #sequencer = new Sequencer();
   /** The messages that can be sent now. */
   #queue: Pending[] = [];
   /** For each key with an unfinished upload: that message and the later ones, in order. */
@@ -82,7 +84,6 @@ export class Producer<T = unknown> {
   /** The messages whose uploads have not started. */
   readonly #uploadQueue: Pending[] = [];
   #uploading = 0;
-  #sequence = 0;
   #batchBytes = BATCH_BYTES; // lowered when a request turns out to be too large
   #batchReferences = BATCH_REFERENCES; // likewise
   #sending = false;
@@ -133,7 +134,7 @@ export class Producer<T = unknown> {
     return result;
   }
 
-  /** Queues a message whose body is `value` as JSON. */
+  /** Queues a message whose body is `value` as JSON. It throws a TypeError if JSON would lose a part of it, such as a Set or NaN. */
   sendJson(value: T, options?: SendOptions): Promise<Sent> {
     return this.send(encodeJson(value), options);
   }
@@ -284,16 +285,15 @@ export class Producer<T = unknown> {
   }
 
   async #produce(kind: "messages" | "references", batch: Pending[], entries: string[]): Promise<void> {
-    // Base64 needs no escaping, so joining text saves JSON.stringify's pass over every body.
-    const request = new Encoded(`{"${kind}":[${entries.join(",")}],"producer":{"id":"${this.#id}","sequence":${++this.#sequence}}}`);
-    const { results } = await this.client.call<Results<Sent>>("POST", `${route(this.topic)}/${kind}`, request);
-    const isValid = Array.isArray(results) && results.length === batch.length && results.every(Boolean);
-    if (!isValid) throw unexpectedResponse(`POST ${route(this.topic)}/${kind}`);
-    reportWarnings(this.client[connection], this.topic, results.flatMap((result) => result.warnings ?? []));
+    const results = await this.#sequencer.send(this.client[connection], route(this.topic), kind, entries);
+    reportWarnings(this.client[connection], this.topic, results.flatMap((result) => result?.warnings ?? []));
     const errors: unknown[] = [];
+    const refused: Pending[] = [];
     for (const [i, message] of batch.entries()) {
-      const result = results[i]!;
-      if (result.error) {
+      const result = results[i];
+      if (!result) {
+        refused.push(message);
+      } else if (result.error) {
         const error = toError(result.error);
         errors.push(error);
         this.#reject(message, error);
@@ -301,6 +301,7 @@ export class Producer<T = unknown> {
         this.#resolve(message, result);
       }
     }
+    if (refused.length > 0) this.#queue = refused.concat(this.#queue);
     if (errors.length > 0) this.#logFailure(errors.length, errors[0]);
   }
 

@@ -1,6 +1,7 @@
 // The result of a job: what a handler returns, and how it is encoded or uploaded for the job's ack.
 import { type Results, SpillwayError, toError, unexpectedResponse } from "./errors.js";
-import { encodedLength, encodeJson, INLINE_BYTES, mergeHeaders, MESSAGE_OPTIONS, validateOptions, withContentType } from "./outgoing.js";
+import { encodeJson } from "./json.js";
+import { encodedLength, INLINE_BYTES, mergeHeaders, MESSAGE_OPTIONS, validateOptions, withContentType } from "./outgoing.js";
 import { platform, sleep, type Strings } from "./platform.js";
 import { backoffDelay } from "./retry.js";
 import { type Body, readAll, type Source, toSource } from "./sources.js";

@@ -47,11 +47,11 @@ export async function retry<T>(period: number, attempt: Attempt<T>, signal?: Abo
   }
 }
 
-/** Copies earlier successes over retryable errors, because a retry can be throttled for a stored message. */
+/** Copies earlier successes over errors, because a retry can be throttled or refused for a stored message. */
 function keepSuccesses(earlier: Results["results"], latest: Results["results"]): void {
   if (earlier.length !== latest.length) return;
   for (const [i, result] of earlier.entries()) {
-    if (!result.error && latest[i]?.error?.retryable) latest[i] = result;
+    if (!result.error && latest[i]?.error) latest[i] = result;
   }
 }
 

@@ -1,12 +1,9 @@
 // What the return value of a handler means for its job.
 import type { Features } from "./features.js";
+import { describeKind, encodeJson, NotJsonError } from "./json.js";
 import { DeadLetter } from "./outcomes.js";
 import { JSON_TYPE, Result } from "./result.js";
 import { isSizedBody } from "./sources.js";
-import { typeTag } from "./validate.js";
-
-/** Says what a value is, without quoting any of it. */
-class NotJsonError extends Error {}
 
 /**
  * Returns the result that a value other than undefined and null stands for. Any value but a Result needs a result topic. One that is
@@ -20,32 +17,25 @@ export function toResult(value: unknown, { results, jobs }: Pick<Features, "resu
     return new Result(encodeData(value), { content_type: JSON_TYPE });
   } catch (error) {
     if (!jobs) return undefined;
-    const what = error instanceof NotJsonError ? error.message : "a value that JSON cannot represent";
+    const what = describeRefusal(error);
     throw new DeadLetter(`the handler returned ${what}, which is no result: return text, bytes, a file, plain JSON data, a Result or nothing`);
   }
 }
 
-/** JSON.stringify alone accepts almost anything: it turns a Response or a Map into {}, and exposes the fields of a library's objects. */
 function encodeData(value: unknown): string {
-  if (!isData(value)) throw new NotJsonError(describe(value));
-  const text: string | undefined = JSON.stringify(value, (_name, member: unknown) => {
-    const isOpaque = typeof member === "object" && member !== null && !Array.isArray(member) && typeTag(member) !== "Object";
-    if (isOpaque) throw new NotJsonError(`data that contains ${describe(member)}`);
-    return member;
-  });
-  if (text === undefined) throw new NotJsonError(describe(value));
-  return text;
+  if (!isData(value)) throw new NotJsonError(describeKind(value));
+  return encodeJson(value);
 }
 
-/** The instance of a class counts only if it defines its JSON form. */
+function describeRefusal(error: unknown): string {
+  if (!(error instanceof NotJsonError)) return "a value that JSON cannot represent";
+  return error.path ? `data that contains ${error.what} at ${error.path}` : error.what;
+}
+
+/** The instance of a class counts only if it defines its JSON form. It may be a library's object, returned by accident, with secrets. */
 function isData(value: unknown): boolean {
   if (typeof value !== "object") return typeof value === "boolean" || Number.isFinite(value);
   if (Array.isArray(value) || typeof (value as { toJSON?: unknown }).toJSON === "function") return true;
   const prototype: unknown = Object.getPrototypeOf(value);
   return prototype === null || Object.getPrototypeOf(prototype) === null; // also for an object from another realm, as under Jest
-}
-
-function describe(value: unknown): string {
-  if (typeof value === "object") return `an instance of ${value?.constructor?.name || typeTag(value)}`;
-  return typeof value === "number" ? "a number that is not finite" : `a ${typeof value}`;
 }

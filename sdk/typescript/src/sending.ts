@@ -1,7 +1,8 @@
 // Sending a single message without a producer: under a name, or as a reference to an uploaded body.
 import { type Results, toError, unexpectedResponse } from "./errors.js";
-import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, type Sent, toBase64, validateOptions, withContentType } from "./outgoing.js";
+import { mergeHeaders, MESSAGE_OPTIONS, reportWarnings, type Sent, toBase64, validateOptions, withContentType } from "./outgoing.js";
 import type { Json, Strings } from "./platform.js";
+import { randomId } from "./random.js";
 import { retryBatch } from "./retry.js";
 import type { Destination } from "./telemetry.js";
 import { traceSend } from "./tracing.js";

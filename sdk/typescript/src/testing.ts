@@ -2,6 +2,7 @@
 import { Cancellation } from "./cancellation.js";
 import { OPTIONS } from "./consumer-options.js";
 import { jobCancelled } from "./errors.js";
+import { encodeJson } from "./json.js";
 import { type Message, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, type Middleware, runHandlerChain } from "./middleware.js";
 import { decide } from "./outcomes.js";
@@ -99,7 +100,7 @@ export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message
   validateOptions("makeMessage", fields, MESSAGE_FIELDS);
   const { json, key = "", headers, attempt = 1, id = "0000000000000000-0", dedup_id, created_at = new Date(), signal } = fields;
   if (json !== undefined && fields.body !== undefined) throw new TypeError("makeMessage takes either body or json");
-  const body = json === undefined ? (fields.body ?? "") : JSON.stringify(json);
+  const body = json === undefined ? (fields.body ?? "") : encodeJson(json);
   const encoded = { key_base64: toBase64(key), body_base64: toBase64(body), created_at: created_at.toISOString() };
   const cancellation = new Cancellation();
   if (signal?.aborted) cancellation.cancel(signal.reason);

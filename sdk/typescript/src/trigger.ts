@@ -2,10 +2,11 @@
 import { type Claim, Claims } from "./claims.js";
 import { Client, CLIENT } from "./client.js";
 import { type ConsumerOptions, OPTIONS, validateTimeout } from "./consumer-options.js";
+import { configuredEndpoint } from "./environment.js";
 import { type SpillwayError, toError } from "./errors.js";
 import { JobWatch } from "./job-watch.js";
 import { GENERATOR_ERROR } from "./middleware.js";
-import { sleep, variable } from "./platform.js";
+import { sleep } from "./platform.js";
 import { Processor, type TargetPolicy } from "./processor.js";
 import { callHook, defaultWarn } from "./report.js";
 import { maskSecrets } from "./secrets.js";
@@ -56,9 +57,8 @@ export class Target<T> {
     validate(options ?? {}, rules);
     validateTimeout(options);
     rejectUnknown(owner, options, Object.keys(rules));
-    const endpoint = variable("SPILLWAY_ENDPOINT");
-    this.hasAddress = Boolean(options.client ?? endpoint);
-    this.client = options.client ?? (endpoint ? new Client(endpoint, { token: variable("SPILLWAY_TOKEN") || undefined }) : downloadOnlyClient());
+    this.hasAddress = Boolean(options.client ?? configuredEndpoint());
+    this.client = options.client ?? (this.hasAddress ? new Client() : downloadOnlyClient());
   }
 
   subscriptionOf({ topic, subscription }: TriggerRecord): Subscription {

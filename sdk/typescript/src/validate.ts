@@ -34,11 +34,3 @@ export function rejectUnknown(call: string, options: object, known: readonly str
     throw new TypeError(`${call} has no option ${name}; it takes ${documented.join(", ").replace(/, (\w+)$/, " and $1")}`);
   }
 }
-
-/** Encodes a request's body. `JSON.stringify` alone turns an invalid Date into null, which the server takes for an omitted field. */
-export function encodeRequest(body: object): string {
-  return JSON.stringify(body, function (this: Record<string, unknown>, name, value: unknown) {
-    if (value === null && typeTag(this[name]) === "Date") validate(this, { [name]: DATE });
-    return value;
-  });
-}

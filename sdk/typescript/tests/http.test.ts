@@ -109,3 +109,12 @@ test("the option fetch also carries uploads and downloads", async (t) => {
   assert.deepEqual(transfers.map(([, { method = "GET" }]) => method), ["PUT", "GET"]);
   assert.throws(() => new Client(endpoint, { fetch, ca: "pem" }), /cannot be combined/);
 });
+
+test("a response without a length is requested again if it was cut off", async (t) => {
+  const whole = '{"name": "q", "subscription": "s"}';
+  const bodies = ["", whole.slice(0, 9), whole];
+  const url = await proxy(t, (request) => {
+    request.resume().on("end", () => request.socket.end(`HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n${bodies.shift()}`));
+  });
+  assert.deepEqual([(await new Client(url).jobQueue("q")).name, bodies], ["q", []]);
+});

@@ -44,7 +44,8 @@ for (const [name, call] of Object.entries(calls)) {
     const topic = crypto.randomUUID();
     await client.createTopic(topic);
     await client.createSubscription(topic, "s");
-    await assert.rejects(call(topic, new Date(NaN)), new RegExp(`TypeError: ${name.split(" ")[1]} must be a valid Date`));
+    const field = name.split(" ")[1];
+    await assert.rejects(call(topic, new Date(NaN)), new RegExp(`TypeError: (${field} must be a valid Date|.* invalid Date at \\S*${field})$`));
     await call(topic, new Date((await client.getTopic(topic)).modified_at));
   });
 }
