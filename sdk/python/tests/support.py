@@ -19,9 +19,10 @@ from typing import Any
 from unittest.mock import patch
 
 from spillway import AsyncClient, AsyncConsumer, AsyncProducer, Client, Consumer, Message, Producer, aread, read
-from spillway._http.http1 import Request
+from spillway._http.exchanges import Request
 
 ENDPOINT, TOKEN = os.environ["SPILLWAY_ENDPOINT"], os.environ["SPILLWAY_TOKEN"]
+REMOTE_HOST = "spillway.test"  # only the proxies of the tests resolve it, to the loopback address
 Reply = tuple[int, dict[str, str], bytes]
 
 
@@ -103,7 +104,7 @@ class ProxyHandler(BaseHTTPRequestHandler):
 def self_signed(folder: str) -> ssl.SSLContext:
     """Returns the context of a server on the loopback address. Its certificate is the file `cert` in the folder."""
     command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert"
-    names = ["-subj", "/CN=test", "-addext", "subjectAltName=IP:127.0.0.1"]
+    names = ["-subj", "/CN=test", "-addext", f"subjectAltName=IP:127.0.0.1,DNS:{REMOTE_HOST}"]
     subprocess.run(command.split() + names, cwd=folder, check=True, capture_output=True)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(f"{folder}/cert", f"{folder}/key")
@@ -180,7 +181,9 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
         return (Producer if self.threaded else AsyncProducer)(client or self.client, self.topic, **options)
 
     async def result(self, future: Any) -> Any:  # noqa: ANN401
-        return await asyncio.wrap_future(future)
+        with suppress(Exception):
+            await asyncio.wrap_future(future)
+        return future.result()  # as an application reads it, after which `flush` does not repeat its failure
 
     async def fill(self, *bodies: str, **config: object) -> None:
         """Creates the subscription `s`, sends the bodies keyed by their first letters, and seals the topic."""

@@ -1,17 +1,17 @@
 """Sharing connections among concurrent calls, and splitting URLs."""
 
 import asyncio
+import gc
+import socket
+import tempfile
 import unittest
 from threading import Barrier, Event
 from unittest.mock import patch
 
-import httpcore
-
-from spillway import TooLargeError, UnavailableError
-from spillway._http.connections import Connection
+from spillway import AsyncClient, Client, TooLargeError, UnavailableError
 from spillway._http.urls import split_url
 from spillway._runtime import in_thread
-from support import Awaited, Flavor, ProxyHandler, both_flavors, json_reply
+from support import TOKEN, Awaited, Flavor, ProxyHandler, both_flavors, json_reply, self_signed
 
 
 class Connections:
@@ -25,43 +25,62 @@ class Connections:
 
         await asyncio.gather(*[in_thread(call) if self.threaded else call() for _ in range(count)])
 
-    async def test_request_examines_only_the_connection_that_it_reuses(self) -> None:
-        await self.burst(5)
-        await self.burst(5)
-        with patch.object(Connection, "has_expired", autospec=True, return_value=False) as has_expired:
-            await self.burst(1)
-        self.assertEqual((len(self.proxy.connections), has_expired.call_count), (5, 1))
+    def open_connections(self) -> int:
+        return sum(connection.fileno() >= 0 for connection in self.proxy.connections)
+
+    async def test_connections_of_a_burst_are_reused(self) -> None:
+        await self.burst(20)
+        with self.assertNoLogs(level="WARNING"):
+            await self.burst(20)
+        self.assertEqual(len(self.proxy.connections), 20)
 
     async def test_connections_of_a_past_burst_are_closed(self) -> None:
-        await self.burst(5)
-        with patch("spillway._http.connections.KEEP_ALIVE", 0):
-            await self.burst(1)
-        await self.until(lambda: sum(connection.fileno() >= 0 for connection in self.proxy.connections) == 1)
+        await (self.admin.close if self.threaded else self.admin.aclose)()
+        if self.threaded:
+            await self.burst(5)
+        with patch(f"spillway._http.{'blocking' if self.threaded else 'asynchronous'}.KEEP_ALIVE", 0.01):
+            await asyncio.sleep(0.02)
+            await self.burst(1 if self.threaded else 5)
+        await self.until(lambda: self.open_connections() <= 1)
+        self.assertEqual(len(self.proxy.connections), 7 if self.threaded else 6)  # no expired one was used again
+
+    async def test_dropped_client_closes_its_connection(self) -> None:
+        await Awaited((Client if self.threaded else AsyncClient)(self.proxy.url, token=TOKEN)).get_topic(self.topic)
+        await self.until(lambda: (gc.collect(), self.open_connections())[1] == 1)
+        self.assertEqual(len(self.proxy.connections), 2)
+
+    async def test_response_is_read_although_the_server_has_not_read_the_body(self) -> None:
+        def refuse(request: ProxyHandler) -> None:
+            request.log_message = lambda *_: None
+            request.send_error(413)
+
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        secure = self.new_proxy(self_signed(folder))
+        self.enterContext(patch.object(ProxyHandler, "do_POST", refuse))
+        for proxy in self.proxy, secure:
+            for size in 100_000, 4 << 20, 32 << 20:
+                # An event loop loses the response if it arrives between its check and its write, and then retries.
+                admin = Awaited(self.connect(proxy.url, ca_file=f"{folder}/cert", retry_for=0 if self.threaded else 60))
+                with self.subTest((proxy.url, size)), self.assertRaises(TooLargeError):
+                    await admin.call("POST", "/any", {"body": "a" * size})
 
 
 class Writes(Flavor):
     threaded = True
 
     async def test_request_is_one_write(self) -> None:
-        stream = httpcore._backends.sync.SyncStream
-        with patch.object(stream, "write", autospec=True, side_effect=stream.write) as write:
+        writes, send = [], socket.socket.send
+        with patch.object(socket.socket, "send", lambda sock, data: writes.append(bytes(data)) or send(sock, data)):
             await self.admin.call("POST", f"/v1/topics/{self.topic}/messages", {"messages": [{"body": "a"}]})
-        [call] = write.call_args_list
-        self.assertRegex(call.args[1], rb'(?s)^POST .*"a"}]}$')
-
-    async def test_response_is_read_although_the_server_has_not_read_the_body(self) -> None:
-        def refuse(request: ProxyHandler) -> None:
-            request.send_error(413)
-
-        with patch.object(ProxyHandler, "do_POST", refuse), self.assertRaises(TooLargeError):
-            await Awaited(self.connect(self.proxy.url, retry_for=0)).call("POST", "/any", {"body": "a" * (32 << 20)})
+        [written] = [data for data in writes if data != b"\0"]  # asyncio's wakeups
+        self.assertRegex(written, rb'(?s)^POST .*"a"}]}$')
 
 
 class ManyCalls(Flavor):
     threaded = False
 
     async def test_calls_wait_for_a_connection_but_not_for_long_polls(self) -> None:
-        self.enterContext(patch("spillway._runtime.CONCURRENT_REQUESTS", 2))
+        self.enterContext(patch("spillway._http.asynchronous.CONCURRENT_REQUESTS", 2))
         client, proceed = self.connect(self.proxy.url), Event()
         self.addCleanup(proceed.set)
         self.proxy.connections.clear()
@@ -74,7 +93,7 @@ class ManyCalls(Flavor):
         await polls
 
     async def test_wait_for_a_connection_times_out(self) -> None:
-        self.enterContext(patch("spillway._runtime.CONCURRENT_REQUESTS", 0))
+        self.enterContext(patch("spillway._http.asynchronous.CONCURRENT_REQUESTS", 0))
         self.enterContext(patch("spillway._api.base.REQUEST_TIMEOUT", 0.01))
         with self.assertRaisesRegex(UnavailableError, "earlier requests have no response"):
             await self.connect(self.proxy.url, retry_for=0).get_topic(self.topic)

@@ -15,12 +15,12 @@ from threading import Barrier, Event
 from typing import Any
 from unittest.mock import patch
 
-import httpcore
 import httpx
 from google_crc32c import value as crc32c
+from urllib3 import HTTPResponse
 
 from spillway import Message, SpillwayError
-from spillway._http.http1 import DOWNLOAD_READ_BYTES
+from spillway._http.blocking import DOWNLOAD_READ_BYTES
 from spillway.testing import make_message, run_handler
 from support import ProxyHandler, Reply, both_flavors, flip_bit, json_reply, s3_failure
 
@@ -153,8 +153,7 @@ class Downloading:
 
     async def test_connection_of_a_download_reads_large_chunks(self) -> None:
         await self.store(BODY[:RANGE])
-        stream = httpcore._backends.sync.SyncStream
-        with patch.object(stream, "read", autospec=True, side_effect=stream.read) as read:
+        with patch.object(HTTPResponse, "read1", autospec=True, side_effect=HTTPResponse.read1) as read:
             await self.handle(self.stream)
         self.assertIn(DOWNLOAD_READ_BYTES, [call.args[1] for call in read.call_args_list])
 

@@ -218,10 +218,11 @@ class Producing:
     async def test_files_are_sent_from_their_position_and_uploads_are_retried(self) -> None:
         large, producer, failures = os.urandom(3 << 19), self.producer(), iter([(503, {}, b"")])
         self.proxy.intercept = lambda action, _: next(failures, None) if action == "object" else None
-        with self.assertNoLogs(level=logging.DEBUG):  # a presigned URL is a secret
+        with self.assertLogs(level=logging.DEBUG) as logs:
             for file in [io.BytesIO(b"-" + large), Stream(b"-" + large), io.BytesIO(b"-small")]:
                 file.read(1)
                 await self.result(producer.send(file))
+        self.assertNotRegex("".join(logs.output), r"/v1/|\?")  # a presigned URL is a secret
         self.assertTrue([message.body for message in await self.read_all()] == [large, large, b"small"])
         uploads = [headers for action, body, headers in self.proxy.seen if action == "object" and body]
         self.assertEqual([headers["Authorization"] for headers in uploads], [None] * 3)

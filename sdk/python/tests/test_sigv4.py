@@ -13,7 +13,7 @@ from botocore.credentials import RefreshableCredentials
 
 from spillway import AsyncClient, Client, Consumer, Credentials, Producer, SigV4, SpillwayError
 from spillway._api.base import BaseClient
-from spillway._http.http1 import Request
+from spillway._http.exchanges import Request
 from spillway._http.urls import split_url
 
 PROXY = os.environ["SPILLWAY_IAM_ENDPOINT"]

@@ -10,6 +10,7 @@ import random
 import tempfile
 import unittest
 from base64 import b64encode
+from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
 from threading import Barrier, Event
@@ -23,8 +24,7 @@ from spillway import Client, InvalidArgumentError, SpillwayError
 from spillway._bodies.crc32c import format_checksum
 from spillway._bodies.transfer_slots import MAX_PARALLEL, TransferSlots
 from spillway._bodies.transfers import Transfer
-from spillway._http.http1 import Request, ResponseReader
-from spillway._http.network import Stream
+from spillway._http.blocking import Connection, current_attempt
 from spillway._runtime import start_thread
 from spillway.errors import new_error
 from support import ENDPOINT, Awaited, ProxyHandler, Reply, api_failure, both_flavors, flip_bit, json_reply, s3_failure
@@ -135,13 +135,14 @@ class Uploading:
         waits, proceed = [], Event()
         self.addCleanup(proceed.set)
 
-        def record(stream: Stream, request: Request) -> ResponseReader:
+        def record(connection: Connection, get: Callable[..., object] = Connection.getresponse) -> object:
+            request = current_attempt.get().request
             if request.method == "PUT":
                 waits.append(request.timeout)
                 request.timeout = 0.01 if len(waits) < 3 else request.timeout
-            return ResponseReader(stream, request)
+            return get(connection)
 
-        self.enterContext(patch("spillway._http.http1.ResponseReader", record))
+        self.enterContext(patch.object(Connection, "getresponse", record))
         clock = self.enterContext(patch("spillway._bodies.uploads.time"))
         clock.monotonic.side_effect = [0, 7, 0, 7, 0, 1000]  # the start and the end of sending, for each attempt
         silent = iter([True, True])

@@ -11,28 +11,23 @@ import os
 import ssl
 import threading
 import time
-import weakref
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor, wait
 from contextlib import suppress
 from functools import partial
 from threading import TIMEOUT_MAX, Thread
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-import httpcore
-
-from ._http.connections import Pool, Pools
-from ._http.http1 import Request, Response
-from ._http.network import BlockingBackend
-from ._http.spare_threads import run_in_thread
+from ._http.blocking import BlockingSession
+from ._http.exchanges import Request, Response
+from ._http.routes import Route, Router
 from ._http.urls import Site
+
+if TYPE_CHECKING:
+    from ._http.asynchronous import AsyncSession
 
 type Work[T] = Coroutine[Any, Any, T]
 Wait = Callable[[Future[Any], float | None], Awaitable[None]]  # returns when a future is done, or after a timeout
-SMALL_BODY_BYTES = 32 << 10  # such a body is written whole before a proxy can close the connection
-# An event loop could open a connection for each of thousands of calls, so further ones wait. Long polls do not count.
-CONCURRENT_REQUESTS = 100
 
 
 def run_blocking[T](work: Work[T]) -> T:
@@ -74,7 +69,11 @@ def wake(signal: Future[None]) -> None:
 
 def call_in_loop(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
     """Calls a function at once if the caller runs in that event loop, and otherwise soon."""
-    if asyncio._get_running_loop() is loop:
+    try:
+        is_inside = asyncio.get_running_loop() is loop
+    except RuntimeError:
+        is_inside = False
+    if is_inside:
         function()
         return
     with suppress(RuntimeError):  # the event loop is closed
@@ -93,7 +92,7 @@ class Signal(Protocol):
 
 class Runtime(Protocol):
     async def exchange(self, request: Request) -> Response:
-        """Sends a request once, and raises the errors of httpcore, or AbortedError."""
+        """Sends a request once, and raises TransportError or AbortedError."""
 
     def local(self) -> dict[Hashable, Any]:
         """Returns a place for state that belongs to the current process, or with asyncio to the current event loop."""
@@ -119,11 +118,6 @@ class Runtime(Protocol):
 
     async def close(self) -> None:
         """Closes the connections. A later request opens new ones."""
-
-
-def close_pools(pools: Pools) -> None:
-    if pools.owner == os.getpid():
-        run_blocking(pools.close())
 
 
 def new_lock() -> threading.Lock:
@@ -198,6 +192,14 @@ def start_thread[T](function: Callable[[], T]) -> Future[T]:
     return outcome
 
 
+def run_in_thread(function: Callable[[], object], name: str, *, daemon: bool) -> None:
+    """Calls a function in a new thread and an empty context, or itself if no thread can start."""
+    try:
+        Thread(target=contextvars.Context().run, args=(function,), name=name, daemon=daemon).start()
+    except RuntimeError:
+        function()
+
+
 def start_or_call[T](function: Callable[[], T]) -> Future[T]:
     """Works like `start_thread`, but calls the function itself if the system allows no more threads."""
     with suppress(RuntimeError):
@@ -221,23 +223,17 @@ class Threads:
     """The Runtime of Client, and of the uploads and downloads of both clients."""
 
     def __init__(self, tls: ssl.SSLContext | None, *, for_transfers: bool = False) -> None:
-        self._tls, self._for_transfers = tls, for_transfers
-        self._pools = self._new_pools()
-        self._local: dict[int, dict[Hashable, Any]] = {}  # by process
-
-    def _new_pools(self) -> Pools:
-        pools = Pools(BlockingBackend(), self._tls, os.getpid(), for_transfers=self._for_transfers)
-        weakref.finalize(self, close_pools, pools).atexit = False  # closing a Client is optional
-        return pools
+        self._router, self._for_transfers = Router(tls), for_transfers
+        # Both are by process: a forked one must not use its parent's connections.
+        self._sessions: dict[int, dict[Site, BlockingSession]] = {}
+        self._local: dict[int, dict[Hashable, Any]] = {}
 
     async def exchange(self, request: Request) -> Response:
-        if self._pools.owner != os.getpid():  # a forked process must not use its parent's connections
-            self._pools = self._new_pools()
         site, target = request.split_url()
-        pool = self._pools.find(site) or self._pools.add(site)
-        async with pool.take() as connection:
-            with request.abort.watching(connection.interrupt):
-                return await connection.exchange(request, target)
+        sessions = self._sessions.setdefault(os.getpid(), {})
+        if site not in sessions:
+            sessions.setdefault(site, BlockingSession(self._router.route(site), for_transfers=self._for_transfers))
+        return sessions[site].exchange(request, target)
 
     def local(self) -> dict[Hashable, Any]:
         return self._local.setdefault(os.getpid(), {})
@@ -266,13 +262,13 @@ class Threads:
         return lambda: self.offload(outcome.result)
 
     async def close(self) -> None:
-        close_pools(self._pools)
+        for session in list(self._sessions.pop(os.getpid(), {}).values()):
+            session.close()
 
 
 class LoopResources(NamedTuple):
-    pools: Pools
+    sessions: dict[Site, AsyncSession]
     executor: ThreadPoolExecutor  # the application may occupy all threads of the loop's default executor
-    slots: defaultdict[Site, asyncio.Semaphore]  # for the requests to each site
     local: dict[Hashable, Any]
 
 
@@ -280,11 +276,9 @@ class Asyncio:
     """The Runtime of AsyncClient."""
 
     def __init__(self, tls: ssl.SSLContext | None) -> None:
-        self._tls = tls
+        self._router = Router(tls)
         self._tasks: set[asyncio.Task[Any]] = set()  # the event loop keeps only weak references
         self._by_loop: dict[asyncio.AbstractEventLoop, LoopResources] = {}
-        self._interrupted_size = 0  # of the latest large body whose connection broke
-        self._threads = Threads(tls)
 
     def _resources(self) -> LoopResources:
         """Returns the resources of the running event loop, and drops those of closed loops."""
@@ -293,38 +287,23 @@ class Asyncio:
             for other in self._by_loop.copy():
                 if other.is_closed():
                     self._by_loop.pop(other, None)
-            pools = Pools(httpcore.AnyIOBackend(), self._tls, loop)
-            slots = defaultdict[Site, asyncio.Semaphore](partial(asyncio.Semaphore, CONCURRENT_REQUESTS))
-            self._by_loop[loop] = LoopResources(pools, ThreadPoolExecutor(thread_name_prefix="spillway"), slots, {})
+            self._by_loop[loop] = LoopResources({}, ThreadPoolExecutor(thread_name_prefix="spillway"), {})
         return self._by_loop[loop]
 
     async def exchange(self, request: Request) -> Response:
-        # A proxy may respond with 413 and close the connection while the body is being written. asyncio then discards
-        # the response, so the retry uses a blocking socket, which can still read it.
-        if 0 < self._interrupted_size <= request.size():
-            response = await self.offload(lambda: run_blocking(self._threads.exchange(request)))
-            if response.status != 413:
-                self._interrupted_size = 0
-            return response
-        try:
-            return await self._exchange_in_loop(request)
-        except httpcore.ReadError, httpcore.WriteError, httpcore.RemoteProtocolError:
-            if request.size() > SMALL_BODY_BYTES:
-                self._interrupted_size = request.size()
-            raise
-
-    async def _exchange_in_loop(self, request: Request) -> Response:
         site, target = request.split_url()
-        resources = self._resources()
-        slots = None if request.is_long_poll else resources.slots[site]
-        if slots:
-            await acquire_slot(slots, request.timeout)
-        try:
-            pool = resources.pools.find(site) or await self.offload(partial(resources.pools.add, site))
-            return await exchange_in_pool(pool, request, target)
-        finally:
-            if slots:
-                slots.release()
+        sessions = self._resources().sessions
+        if site not in sessions:
+            session_class, route = await self.offload(partial(self._prepare, site))
+            if site not in sessions:
+                sessions[site] = session_class(route)
+        return await sessions[site].exchange(request, target)
+
+    def _prepare(self, site: Site) -> tuple[type[AsyncSession], Route]:
+        """Blocks. A program that uses only threads never imports aiohttp, which would slow its start."""
+        from ._http.asynchronous import AsyncSession
+
+        return AsyncSession, self._router.route(site)
 
     def local(self) -> dict[Hashable, Any]:
         return self._resources().local
@@ -369,26 +348,8 @@ class Asyncio:
         task.add_done_callback(self._tasks.discard)
 
     async def close(self) -> None:
-        await self._threads.close()
-        await self._resources().pools.close()
-
-
-async def acquire_slot(slots: asyncio.Semaphore, timeout: float) -> None:
-    try:
-        async with asyncio.timeout(timeout if slots.locked() else None):
-            await slots.acquire()
-    except TimeoutError:
-        raise httpcore.PoolTimeout(f"{CONCURRENT_REQUESTS} earlier requests have no response yet") from None
-
-
-async def exchange_in_pool(pool: Pool, request: Request, target: str) -> Response:
-    loop, scope = asyncio.get_running_loop(), asyncio.timeout(None)
-
-    def expire() -> None:
-        with suppress(RuntimeError):  # the request has ended meanwhile
-            scope.reschedule(0)
-
-    async with pool.take() as connection:
-        with request.abort.watching(partial(call_in_loop, loop, expire)):
-            async with scope:
-                return await connection.exchange(request, target)
+        sessions = self._resources().sessions
+        closing = list(sessions.values())
+        sessions.clear()
+        for session in closing:
+            await session.close()

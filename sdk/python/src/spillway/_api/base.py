@@ -18,12 +18,10 @@ from functools import lru_cache
 from typing import Any, ClassVar
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
-import httpcore
-
 from .._bodies.transfer_slots import TransferState
 from .._http.aborts import Abort
-from .._http.http1 import REQUEST_TIMEOUT, Headers, Request, Response
-from .._http.network import default_tls
+from .._http.exchanges import REQUEST_TIMEOUT, Headers, Request, Response, TransportError, UnsentError, UntrustedError
+from .._http.routes import default_tls
 from .._http.urls import split_url
 from .._runtime import Asyncio, Runtime, Threads
 from .._values.encoding import encode_request
@@ -53,14 +51,6 @@ MAX_CONSUMER_NAME = 128
 MAX_PAGE_SIZE = 1000
 CONSUMER_ACTIONS = ("/claims", "/ack", "/release", "/extend")
 SETTINGS_MEDIA_TYPE = "application/vnd.spillway.settings+json"  # the server then does not count the backlog
-UNSENT_ERRORS = (httpcore.ConnectError, httpcore.ConnectTimeout, httpcore.PoolTimeout)
-TRANSPORT_ERRORS = (
-    httpcore.NetworkError,
-    httpcore.ProtocolError,
-    httpcore.TimeoutException,
-    httpcore.UnsupportedProtocol,
-    ssl.SSLError,
-)
 RetryHook = Callable[[SpillwayError], None]
 
 
@@ -152,18 +142,15 @@ def clock_offset(date: str) -> float:
     return min(max(0, ahead), ahead + 1)
 
 
-def transport_error(error: Exception, url: str) -> SpillwayError:
-    cause: BaseException | None = error
-    while cause and isinstance(cause, Exception) and not isinstance(cause, SpillwayError):
-        if isinstance(cause, ssl.SSLCertVerificationError):
-            hint = "the option ca_file sets a private certificate authority"
-            return new_error("bad_certificate", f"{origin(url)}: {cause}; {hint}")
-        cause = cause.__cause__ or cause.__context__
-    return new_error("no_answer", f"{origin(url)}: {str(error) or type(error).__name__}", retryable=True)
+def transport_error(error: TransportError, url: str) -> SpillwayError:
+    if isinstance(error, UntrustedError):
+        hint = "the option ca_file sets a private certificate authority"
+        return new_error("bad_certificate", f"{origin(url)}: {error}; {hint}")
+    return new_error("no_answer", f"{origin(url)}: {error}", retryable=True)
 
 
 def was_not_sent(error: SpillwayError) -> bool:
-    return error.retryable and isinstance(error.__cause__, UNSENT_ERRORS)
+    return error.retryable and isinstance(error.__cause__, UnsentError)
 
 
 def may_have_taken_effect(response: Response) -> bool:
@@ -516,9 +503,7 @@ class BaseClient:
     async def _exchange(self, request: Request) -> Response:
         try:
             return await self._runtime.exchange(request)
-        except httpcore.LocalProtocolError:
-            raise new_error("invalid_argument", "a header of the request is not valid in HTTP") from None
-        except TRANSPORT_ERRORS as cause:
+        except TransportError as cause:
             raise transport_error(cause, request.url) from cause
 
     def _transfer_state(self) -> TransferState:

@@ -10,7 +10,7 @@ from weakref import WeakSet
 import google_crc32c
 
 from .._api.base import BaseClient, escape, route, subscription_route
-from .._http.http1 import Headers, Request, Sink
+from .._http.exchanges import Headers, Request, Sink
 from .._runtime import new_lock
 from .._values.encoding import bytes_of
 from ..errors import SpillwayError, api_error, new_error

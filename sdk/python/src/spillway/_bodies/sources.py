@@ -19,8 +19,8 @@ Body = str | bytes | bytearray | memoryview | File
 
 def is_body(value: object) -> bool:
     """Is stricter than `validate_file`, because objects such as HTTP responses have a `read` method too."""
-    if isinstance(value, tempfile._TemporaryFileWrapper):
-        value = value.file
+    if type(value).__module__ == tempfile.__name__:  # a NamedTemporaryFile is only a wrapper around its `file`
+        value = getattr(value, "file", value)
     return isinstance(value, str | bytes | bytearray | memoryview | os.PathLike | io.IOBase)
 
 

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from .._api.base import BaseClient, Call, ThreadedView, backoff_delays, raise_for_status
-from .._http.http1 import Request
+from .._http.exchanges import Request
 from .._runtime import Wait, run_blocking, start_or_call
 from .._values.times import to_seconds, unix_time
 from ..errors import SpillwayError, UnavailableError, new_error

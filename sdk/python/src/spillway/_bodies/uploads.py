@@ -12,10 +12,9 @@ from functools import partial
 from typing import NotRequired, TypedDict
 
 import google_crc32c
-import httpcore
 
 from .._api.base import Call, log
-from .._http.http1 import Request
+from .._http.exchanges import Request, StalledError
 from .._runtime import new_lock, run_blocking, start_or_call
 from ..errors import SpillwayError, api_error, new_error
 from ..types import Json
@@ -293,7 +292,7 @@ class Upload:
         try:
             self.transfer.send(request)
         except SpillwayError as error:
-            if is_sent and isinstance(error.__cause__, httpcore.ReadTimeout):
+            if is_sent and isinstance(error.__cause__, StalledError):
                 part.response_timeouts += 1
             raise
 

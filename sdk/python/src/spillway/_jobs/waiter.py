@@ -15,7 +15,7 @@ from typing import Protocol
 from .._api.base import MAX_WAIT, MIN_ATTEMPT_TIMEOUT, BaseClient, Call, backoff_delays
 from .._handling.cancellation import wait_unless_cancelled
 from .._http.aborts import Abort, AbortedError
-from .._http.http1 import REQUEST_TIMEOUT
+from .._http.exchanges import REQUEST_TIMEOUT
 from .._runtime import Signal, new_lock
 from .._values.times import to_seconds
 from ..errors import SpillwayError, api_error, new_error

@@ -47,11 +47,6 @@ class SendFuture(ObservedFailure, Future[Sent]):
         self._observe()
         return error
 
-    def _get_snapshot(self) -> object:
-        """`asyncio.wrap_future` reads a finished future with this method, instead of `result` or `exception`."""
-        self._observe()
-        return super()._get_snapshot()  # type: ignore[misc]
-
     def running(self) -> bool:
         return not self.done()
 

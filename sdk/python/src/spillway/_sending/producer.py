@@ -16,8 +16,7 @@ from typing import Self, Unpack
 from .._api.api_calls import AsyncClient, Client, require
 from .._api.base import BaseClient, log
 from .._bodies.sources import Body
-from .._http.spare_threads import run_in_thread
-from .._runtime import run_blocking
+from .._runtime import run_blocking, run_in_thread
 from .._values.encoding import JsonDefault, encode_json
 from ..errors import SpillwayError, new_error
 from .batches import Options, Outcome, Pending, Sent, encode
