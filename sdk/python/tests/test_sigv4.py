@@ -3,9 +3,12 @@
 import asyncio
 import os
 import re
+import tempfile
+import time
 import unittest
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from threading import Event
 from unittest.mock import patch
 
@@ -13,8 +16,10 @@ from botocore.credentials import RefreshableCredentials
 
 from spillway import AsyncClient, Client, Consumer, Credentials, Producer, SigV4, SpillwayError
 from spillway._api.base import BaseClient
+from spillway._api.container_credentials import container_url, is_safe
 from spillway._http.exchanges import Request
 from spillway._http.urls import split_url
+from support import Proxy, json_reply
 
 PROXY = os.environ["SPILLWAY_IAM_ENDPOINT"]
 FUNCTION_URL = "https://abc.lambda-url.eu-north-1.on.aws/"
@@ -59,6 +64,52 @@ class SigV4Test(unittest.TestCase):
 
         asyncio.run(main())
         self.assertEqual(self.sent, ["slow"])
+
+    def serve_container_credentials(self, *lifetimes: float) -> Proxy:
+        """Serves the keys c0, c1 and so on with these lifetimes, and then fails."""
+        endpoint = Proxy()
+        self.addCleanup(endpoint.stop)
+        replies = [
+            json_reply(
+                {"AccessKeyId": f"c{n}", "SecretAccessKey": f"secret/c{n}", "Token": f"token/c{n}"}
+                | {"Expiration": datetime.fromtimestamp(time.time() + lifetime, UTC).strftime("%FT%TZ")}
+            )
+            for n, lifetime in enumerate(lifetimes)
+        ]
+        endpoint.intercept = lambda *_: replies.pop(0) if replies else (500, {}, b"")
+        os.environ["AWS_CONTAINER_CREDENTIALS_FULL_URI"] = f"{endpoint.url}/credentials"
+        return endpoint
+
+    def test_container_credentials_apply_without_keys_and_are_renewed(self) -> None:
+        endpoint, client = self.serve_container_credentials(200, 3600), Client(FUNCTION_URL)
+        client.call("GET", "/v1/topics")
+        del os.environ["AWS_ACCESS_KEY_ID"]
+        os.environ["AWS_CONTAINER_AUTHORIZATION_TOKEN"] = "from a variable"
+        client.call("GET", "/v1/topics")
+        token_file = Path(self.enterContext(tempfile.TemporaryDirectory()), "token")
+        token_file.write_text("from a file\n")
+        os.environ["AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"] = str(token_file)
+        for _ in range(2):
+            client.call("GET", "/v1/topics")
+        self.assertEqual(self.sent, ["env", "c0", "c1", "c1"])
+        self.assertEqual([h["Authorization"] for _, _, h in endpoint.seen], ["from a variable", "from a file"])
+
+    def test_container_credentials_outlast_a_failed_renewal_until_they_expire(self) -> None:
+        del os.environ["AWS_ACCESS_KEY_ID"]
+        self.serve_container_credentials(-1, 200)
+        client = Client(FUNCTION_URL)
+        for _ in range(3):
+            client.call("GET", "/v1/topics")
+        self.assertEqual(self.sent, ["c0", "c1", "c1"])
+        with self.assertRaisesRegex(SpillwayError, "^no_credentials.*status 500"):
+            Client(FUNCTION_URL).call("GET", "/v1/topics")
+
+    def test_container_endpoint_must_be_local_or_use_tls(self) -> None:
+        """Sends no request."""
+        os.environ["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"] = "/v2/credentials/a"
+        self.assertEqual(container_url(), "http://169.254.170.2/v2/credentials/a")
+        urls = [container_url(), "http://[::1]:9001", "https://a.example", "http://a.example", "http://192.0.2.1"]
+        self.assertEqual([is_safe(split_url(url)[0]) for url in urls], [True, True, True, False, False])
 
     def test_address_or_options_decide_the_scope(self) -> None:
         for client in [

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol
 from urllib.parse import parse_qsl, quote, urlsplit
 
+from .container_credentials import ContainerCredentials, container_url
+
 ALGORITHM = "AWS4-HMAC-SHA256"
 # Proxies may change these headers, which would invalidate the signature.
 UNSIGNED_HEADERS = {"authorization", "connection", "expect", "transfer-encoding", "user-agent", "x-amzn-trace-id"}
@@ -42,12 +44,20 @@ class CredentialsError(Exception):
         self.retryable = retryable
 
 
-def environment_credentials() -> Credentials:
-    """Reads the variables that AWS tools read, and that Lambda sets."""
-    key, secret = os.environ.get("AWS_ACCESS_KEY_ID"), os.environ.get("AWS_SECRET_ACCESS_KEY")
-    if not key or not secret:
+class EnvironmentCredentials:
+    """Reads the variables that AWS tools read, and that Lambda, ECS and EKS set."""
+
+    def __init__(self) -> None:
+        self._container = ContainerCredentials()
+
+    def __call__(self) -> Credentials:
+        key, secret = os.environ.get("AWS_ACCESS_KEY_ID"), os.environ.get("AWS_SECRET_ACCESS_KEY")
+        if key and secret:
+            return Credentials(key, secret, os.environ.get("AWS_SESSION_TOKEN"))
+        if url := container_url():
+            found = self._container.get(url)
+            return Credentials(found["AccessKeyId"], found["SecretAccessKey"], found.get("Token"))
         raise LookupError("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass iam=SigV4(credentials)")
-    return Credentials(key, secret, os.environ.get("AWS_SESSION_TOKEN"))
 
 
 def detect(url: str) -> tuple[str | None, str | None]:
@@ -63,8 +73,8 @@ def detect(url: str) -> tuple[str | None, str | None]:
 class SigV4:
     """A function from a request's method, URL, headers and body to the headers that sign it.
 
-    `credentials` is called for every signature, so it can renew them. The default reads the environment. `region` and
-    `service` apply only to an address that does not contain them, such as a custom domain.
+    `credentials` is called for every signature, so it can renew them. The default reads the environment, or the
+    container's endpoint that it names. `region` and `service` apply only to an address that does not contain them.
     """
 
     _clock_offset = 0.0  # how far the clock of AWS is ahead of the local one; the client learns it from a rejection
@@ -76,7 +86,7 @@ class SigV4:
         region: str | None = None,
         service: Literal["execute-api", "lambda"] = "execute-api",
     ) -> None:
-        source = credentials or environment_credentials
+        source = credentials or EnvironmentCredentials()
         self._provider = source if callable(source) else source.get_frozen_credentials
         self._region, self._service = region, service
         self._had_credentials = False
