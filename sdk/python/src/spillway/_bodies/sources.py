@@ -30,7 +30,18 @@ def validate_file(body: File) -> File:
     if not isinstance(body, os.PathLike) and not hasattr(body, "read"):
         kind = type(body).__name__
         raise TypeError(f"a body is a str, bytes, a Path or a binary file, not {kind}: use send_json to send JSON")
+    refuse_end_of_file(body)
     return body
+
+
+def refuse_end_of_file(file: Any) -> None:  # noqa: ANN401
+    """A file that has just been written or read would be sent as an empty body."""
+    try:
+        is_at_end = file.seekable() and file.tell() > 0 and remaining_size(file) == 0
+    except AttributeError, OSError, ValueError:  # it is a Path or a stream, or reading it reports the error
+        return
+    if is_at_end:
+        raise ValueError("the file is positioned at its end, so its body would be empty: call seek(0) first")
 
 
 class Source:
@@ -38,13 +49,14 @@ class Source:
 
     def __init__(self, body: bytes | File, transfer: Transfer | None = None) -> None:
         """A stream is copied to a temporary file first, unless `transfer` stops meanwhile."""
-        self._lock = new_lock()  # guards the file's position, and _is_closed
-        self._is_closed = False
+        self._lock = new_lock()  # guards the file's position, and the fields below
+        self._is_closed = self._was_read = False
         with ExitStack() as cleanup:
             self._file: Any = io.BytesIO(body) if isinstance(body, bytes) else body
             if isinstance(body, os.PathLike):
                 self._file = cleanup.enter_context(open(body, "rb"))
-            size = remaining_size(self._file)
+            if (size := remaining_size(self._file)) == 0:  # the position may have moved since `validate_file`
+                refuse_end_of_file(self._file)
             # An upload needs the size in advance. Its parts are read in any order, for which a compressed file would
             # start from its beginning each time.
             if size is None or (size > SINGLE_REQUEST_BYTES and not has_random_access(self._file, size)):
@@ -66,6 +78,9 @@ class Source:
     def __exit__(self, *_: object) -> None:
         with self._lock:
             self._is_closed = True  # the caller's file stays open, but an abandoned attempt must not move in it
+            if self._was_read:  # parts are read in any order, so a second send would otherwise get an arbitrary rest
+                with suppress(OSError, ValueError):
+                    self._file.seek(self._start + self.size)
             self._cleanup.close()
 
     def chunks(self, start: int, end: int) -> Iterator[bytes]:
@@ -73,6 +88,7 @@ class Source:
             with self._lock:
                 if self._is_closed:
                     raise ValueError("the upload has ended")
+                self._was_read = True
                 self._file.seek(self._start + start)
                 chunk = self._file.read(min(end - start, CHUNK_BYTES))
             if not chunk:

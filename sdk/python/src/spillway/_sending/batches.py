@@ -1,6 +1,5 @@
 """Validating and encoding the messages that producers send."""
 
-import json
 import time
 from binascii import b2a_base64
 from concurrent.futures import Future
@@ -134,7 +133,7 @@ def encode_fields(key: bytes, options: Json, context: dict[str, str]) -> bytes:
         options["key_base64"] = b2a_base64(key, newline=False).decode()
     if context:
         options["headers"] = with_context(options.get("headers") or {}, context)
-    return json.dumps(options)[1:-1].encode()
+    return encode_json(options)[1:-1]
 
 
 def inline_entry(fields: bytes, body: bytes) -> bytes:

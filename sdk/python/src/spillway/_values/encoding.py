@@ -123,8 +123,7 @@ def encode_request(body: Json) -> bytes:
     for name in POSITION_FIELDS:
         if name in body and isinstance(body[name], timedelta):  # the server would take its seconds for an offset
             raise wrong_type(name, "a position, such as datetime.now(UTC) - duration", body[name])
-    # Escapes would count towards the size limit of progress.
-    return json.dumps(body, default=request_default, ensure_ascii="progress" not in body).encode()
+    return to_utf8(json.dumps(body, default=request_default, ensure_ascii=False))
 
 
 def request_default(value: object) -> object:
@@ -158,17 +157,24 @@ def json_default(value: Any) -> object:  # noqa: ANN401
     raise TypeError(f"{type(value).__name__} is not JSON serializable: convert it with send_json's option default")
 
 
-def encode_json(value: object, default: JsonDefault | None = None, *, ensure_ascii: bool = True) -> bytes:
+def encode_json(value: object, default: JsonDefault | None = None) -> bytes:
+    return to_utf8(dump_json(value, default))
+
+
+def dump_json(value: object, default: JsonDefault | None = None) -> str:
     """Rejects NaN and infinity, which consumers in other languages cannot parse."""
     convert = default or json_default
-    return json.dumps(
-        value, separators=(",", ":"), allow_nan=False, default=convert, ensure_ascii=ensure_ascii
-    ).encode()
+    return json.dumps(value, separators=(",", ":"), allow_nan=False, default=convert, ensure_ascii=False)
+
+
+def to_utf8(json_text: str) -> bytes:
+    """Keeps a surrogate, which UTF-8 cannot hold, as an escape. Python's form of it is also that of JSON."""
+    return json_text.encode(errors="backslashreplace")
 
 
 def encode_progress(value: object) -> bytes:
     try:
-        encoded = encode_json(value, ensure_ascii=False)
+        encoded = dump_json(value).encode()
     except UnicodeError:  # its text would quote the value
         raise ValueError("progress is not valid Unicode: it has an unpaired surrogate") from None
     if encoded == b"null":
