@@ -7,6 +7,7 @@ from .types import Json
 
 RESULT_TOPIC_UNAVAILABLE = "result_topic_unavailable"
 JOB_CANCELLED = "job_cancelled"
+SEQUENCE_OUT_OF_ORDER = "sequence_out_of_order"
 
 
 class SpillwayError(Exception):

@@ -28,6 +28,7 @@ from .._values.encoding import encode_request
 from .._values.times import to_seconds
 from ..errors import (
     RESULT_TOPIC_UNAVAILABLE,
+    SEQUENCE_OUT_OF_ORDER,
     NotFoundError,
     SpillwayError,
     TooLargeError,
@@ -38,6 +39,7 @@ from ..errors import (
 )
 from ..types import Json
 from .endpoints import DEPLOYMENT_HEADER, Endpoints
+from .environment import DEFAULT_ENDPOINT, environment_endpoint, environment_token
 from .sigv4 import CredentialsError, SigV4, detect
 
 log = logging.getLogger("spillway")
@@ -51,6 +53,7 @@ MAX_CONSUMER_NAME = 128
 MAX_PAGE_SIZE = 1000
 CONSUMER_ACTIONS = ("/claims", "/ack", "/release", "/extend")
 SETTINGS_MEDIA_TYPE = "application/vnd.spillway.settings+json"  # the server then does not count the backlog
+REFUSALS = ("unavailable", "storage_full", "throttled")  # such a request has had no effect
 RetryHook = Callable[[SpillwayError], None]
 
 
@@ -73,6 +76,26 @@ class Call:
             return min(float(found[1]), MAX_WAIT) if re.fullmatch(r"\d+(\.\d+)?", found[1]) else MAX_WAIT
         wait = to_seconds(self.body.get("wait")) if isinstance(self.body, dict) else None
         return min(max(0, wait), MAX_WAIT) if isinstance(wait, int | float) else 0
+
+
+@dataclass
+class History:
+    """What the attempts of one request have left open."""
+
+    uncertain: set[str] = field(default_factory=set)  # the addresses at which a failed attempt may have taken effect
+    uncertain_entries: set[int] = field(default_factory=set)  # the same for single entries of `results`
+    failure: SpillwayError | None = None  # why the retries have ended, even if an earlier response is returned
+
+    def record(self, results: list[Json]) -> None:
+        for index, result in enumerate(results):
+            if "error" in result and leaves_outcome_open(result["error"]):
+                self.uncertain_entries.add(index)
+
+
+def leaves_outcome_open(error: Json) -> bool:
+    return error.get("code") == "outcome_unknown" or (
+        bool(error.get("retryable")) and error.get("code") not in REFUSALS
+    )
 
 
 def backoff_delays() -> Iterator[float]:
@@ -189,11 +212,12 @@ def redirect_target(location: str) -> str:
 
 
 def keep_successes(earlier: list[Json], latest: list[Json]) -> None:
-    """Copies earlier successes over retryable errors, because a retry can be throttled for a stored message."""
+    """Copies earlier successes over the errors that a retry can get for a stored message, such as throttling."""
     if len(earlier) != len(latest):
         return
     for i, result in enumerate(latest):
-        if "error" in result and result["error"].get("retryable") and "error" not in earlier[i]:
+        error = result.get("error", {})
+        if (error.get("retryable") or error.get("code") == SEQUENCE_OUT_OF_ORDER) and "error" not in earlier[i]:
             latest[i] = earlier[i]
 
 
@@ -209,8 +233,11 @@ def retryable_entry(response: Json) -> SpillwayError | None:
 class BaseClient:
     """The options and request logic of both clients. The SDK's other modules call its private methods."""
 
-    endpoint: str | Sequence[str] = "http://127.0.0.1:8080"
-    """One address, or several of the same deployment as a list or separated by commas."""
+    endpoint: str | Sequence[str] = DEFAULT_ENDPOINT
+    """One address, or several of the same deployment as a list or separated by commas.
+
+    Without one, SPILLWAY_ENDPOINT applies if it is set, and with it SPILLWAY_TOKEN unless there are other credentials.
+    """
     _: KW_ONLY
     token: str | None = field(default=None, repr=False)
     sign: Callable[[str, str, bytes | None], dict[str, str]] | None = None
@@ -243,6 +270,8 @@ class BaseClient:
             raise ValueError("iam cannot be combined with a token")
         if self.consumer_name is not None and not re.fullmatch(f"[!-~]{{1,{MAX_CONSUMER_NAME}}}", self.consumer_name):
             raise ValueError(f"consumer_name must be 1 to {MAX_CONSUMER_NAME} ASCII characters without spaces")
+        if self.endpoint is DEFAULT_ENDPOINT:
+            self._apply_environment()
         self._apply_endpoint()
         self._tls_context = self._tls()
         self._runtime: Runtime = self._runtime_class(self._tls_context)
@@ -271,6 +300,12 @@ class BaseClient:
     def server_time(self) -> float:
         """Estimates the server's Unix time from its latest response, to about a second."""
         return time.time() + self._clock_offset
+
+    def _apply_environment(self) -> None:
+        endpoint = environment_endpoint()
+        self.endpoint = endpoint or str(DEFAULT_ENDPOINT)  # a plain str, so that a copy keeps this address
+        if endpoint and not (self.token or self.sign or self.iam):
+            self.token = environment_token()
 
     def _apply_endpoint(self) -> None:
         endpoints = Endpoints(self.endpoint)
@@ -303,10 +338,12 @@ class BaseClient:
         body: Json | bytes | None = None,
         before_retry: RetryHook | None = None,
         headers: dict[str, str] | None = None,
+        history: History | None = None,
     ) -> Json:
         """Sends a request, and retries it while it or any entry of its `results` fails with a retryable error."""
         response: Json = {}
-        uncertain: set[str] = set()
+        history = history or History()
+        uncertain = history.uncertain
         started = time.monotonic()
 
         async def attempt() -> None:
@@ -314,6 +351,7 @@ class BaseClient:
             try:
                 decoded, _ = await self._attempt(call)
                 keep_successes(response.get("results", []), decoded.get("results", []))
+                history.record(decoded.get("results", []))
                 response.update(decoded)
             except TooLargeError as error:
                 uncertain.discard(call.address)  # this address has refused the earlier attempts too
@@ -327,7 +365,8 @@ class BaseClient:
 
         try:
             await self._retry(attempt, before_retry)
-        except SpillwayError:
+        except SpillwayError as error:
+            history.failure = error
             if not response:  # otherwise the caller needs the response, to see which entries succeeded
                 raise
         return response

@@ -10,9 +10,8 @@ from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from typing import Any
-from uuid import uuid4
 
-from .._api.base import BaseClient, route
+from .._api.base import BaseClient, History, route
 from .._bodies.sources import INLINE_BYTES, Source, known_size
 from .._bodies.transfers import Transfer
 from .._bodies.uploads import UploadRoute, upload
@@ -20,14 +19,20 @@ from .._runtime import new_lock, start_or_call, wake
 from .._telemetry import tracing
 from .._values.encoding import encode_json
 from .._values.times import to_seconds
-from ..errors import SpillwayError, TooLargeError, api_error
+from ..errors import SEQUENCE_OUT_OF_ORDER, SpillwayError, TooLargeError, api_error
 from ..types import Json
 from .batches import Large, Outcome, Pending, Sent, inline_entry, reference_fields, report_warnings
 from .key_rule import key_in_body
+from .sequences import Sequences
 
 BATCH_MESSAGES, BATCH_BYTES = 10_000, 4 << 20  # a batch must fit into one Lambda request
 BATCH_REFERENCES = 100
 PARALLEL_UPLOADS = 4
+OUTCOME_UNKNOWN = {
+    "code": "outcome_unknown",
+    "message": "an attempt may have stored the message, and a copy of this process has since used the producer's ID",
+    "retryable": False,
+}
 ANY_KEY = b""  # stands for the key of every message while the topic may derive keys
 
 
@@ -122,6 +127,14 @@ def read_small_file(pending: Pending) -> bool:
     return not pending.large
 
 
+def refused_as_behind(results: list[Json], history: History) -> list[int]:
+    """Returns the indexes of the messages that the server has refused because it has seen a later sequence."""
+    # If the server has refused a retry as a whole, the results are those of the attempt before.
+    was_retry_refused = history.failure is not None and history.failure.code == SEQUENCE_OUT_OF_ORDER
+    errors = [(index, result["error"]) for index, result in enumerate(results) if "error" in result]
+    return [i for i, e in errors if e["code"] == SEQUENCE_OUT_OF_ORDER or (was_retry_refused and e.get("retryable"))]
+
+
 class Sender:
     """Sends queued messages one batch at a time, so that each key stays in order and retries add no duplicates.
 
@@ -140,7 +153,7 @@ class Sender:
         self._file_lock = new_lock()
         self._uploaded: deque[bytes | int] = deque()  # the keys in `_held` whose uploads have ended
         self._idle: Future[None] | None = None  # set while nothing can be sent
-        self._id, self._sequence = uuid4().hex, 0
+        self._sequences = Sequences()
         self._batch_bytes = BATCH_BYTES  # lowered when a request turns out to be too large
         self.telemetry = tracing.Telemetry(client, topic)
 
@@ -160,7 +173,8 @@ class Sender:
 
         If the call is cancelled, the next one repeats its request, which adds no duplicates.
         """
-        if not self._in_flight:
+        is_resumed = bool(self._in_flight)
+        if not is_resumed:
             await self._wait_until_ready()
             first = self._ready[0]
             linger = self._client._linger if self._linger is None else self._linger
@@ -169,18 +183,22 @@ class Sender:
                 await self._client._runtime.sleep(remaining)
                 await self._admit()
             self._in_flight = self._take()
-            self._sequence += 1
+            self._sequences.advance()
         batch = self._in_flight
         started = time.monotonic()
         try:
-            results = await self._send(batch)
+            results = await self._send(batch, is_resumed=is_resumed)
             if results is None:
                 self._in_flight = []
                 return [], []
-            outcomes = [self._outcome(result) for _, result in zip(batch, results, strict=True)]
+            if None in results:
+                batch = self._put_back(batch, results)
+            outcomes = [self._outcome(result) for result in results if result is not None]
         except Exception as error:
             outcomes = [error] * len(batch)
         self._in_flight = []
+        if not batch:
+            return [], []
         for pending, outcome in zip(batch, outcomes, strict=True):
             if pending.span:
                 tracing.end_send(pending.span, outcome)
@@ -188,6 +206,12 @@ class Sender:
                 pending.progress.finish()
         self.telemetry.sent(outcomes, time.monotonic() - started)
         return batch, outcomes
+
+    def _put_back(self, batch: list[Pending], results: list[Json | None]) -> list[Pending]:
+        """Makes the messages without a result the next to be sent, and returns the others."""
+        pairs = list(zip(batch, results, strict=True))
+        self._ready.extendleft([pending for pending, result in reversed(pairs) if result is None])
+        return [pending for pending, result in pairs if result is not None]
 
     async def _wait_until_ready(self) -> None:
         await self._admit()
@@ -292,8 +316,8 @@ class Sender:
         ready.extendleft(reversed(passed))
         return batch
 
-    async def _send(self, batch: list[Pending]) -> list[Json] | None:
-        """Returns the result of each message, or None after putting the messages back to be sent in another way."""
+    async def _send(self, batch: list[Pending], *, is_resumed: bool) -> list[Json | None] | None:
+        """Returns the results of `_produce`, or None after putting the messages back to be sent in another way."""
         first = batch[0]
         if large := first.large:
             if large.upload:
@@ -306,7 +330,7 @@ class Sender:
         if first.is_reference or first.request_size <= self._batch_bytes:
             try:
                 kind = "references" if first.is_reference else "messages"
-                return await self._produce(kind, [pending.entry for pending in batch])
+                return await self._produce(kind, [pending.entry for pending in batch], is_resumed=is_resumed)
             except TooLargeError:  # a proxy has a lower limit than the server
                 if first.is_reference and len(batch) == 1:
                     raise
@@ -316,7 +340,7 @@ class Sender:
                     return None
         fields = json.loads(first.entry)
         body = fields.pop("body").encode() if "body" in fields else a2b_base64(fields.pop("body_base64"))
-        first.set_entry(json.dumps(fields).encode())
+        first.set_entry(encode_json(fields))
         self._upload_instead(first, Large(body))
         return None
 
@@ -329,10 +353,27 @@ class Sender:
         self._held[key] = deque([pending, *later, *self._held.get(key, ())])
         self._start_upload(pending, large)
 
-    async def _produce(self, kind: str, entries: list[bytes]) -> list[Json]:
-        producer = encode_json({"id": self._id, "sequence": self._sequence})
-        request = b'{"%b":[%b],"producer":%b}' % (kind.encode(), b",".join(entries), producer)
-        results: list[Json] = (await self._client._call("POST", f"{self._path}/{kind}", request))["results"]
+    async def _produce(self, kind: str, entries: list[bytes], *, is_resumed: bool) -> list[Json | None]:
+        """Returns the result of each message, or None for one that must be sent again under the producer's new ID."""
+        request = b'{"%b":[%b],"producer":%b}' % (kind.encode(), b",".join(entries), self._sequences.encode())
+        history = History()
+        try:
+            results: list[Any] = (await self._client._call("POST", f"{self._path}/{kind}", request, history=history))[
+                "results"
+            ]
+        except SpillwayError as error:
+            if error.code != SEQUENCE_OUT_OF_ORDER:
+                raise
+            results = [{"error": error.args[0]}] * len(entries)
+        if len(results) != len(entries):
+            raise ValueError(f"the response has {len(results)} results for {len(entries)} messages")
+        if refused := refused_as_behind(results, history):
+            self._sequences.abandon_id()
+        for index in refused:
+            if is_resumed or history.uncertain or index in history.uncertain_entries:
+                results[index] = {"error": dict(OUTCOME_UNKNOWN)}
+            elif not self._sequences.is_first:  # otherwise another new ID would not help
+                results[index] = None
         return results
 
     def _outcome(self, result: Any) -> Outcome:  # noqa: ANN401
