@@ -102,7 +102,7 @@ def result_of(returned: object, *, in_job_queue: bool, warn: Callable[[str], obj
         problem = f"the handler returned a value of type {type(returned).__name__}, which cannot be a result"
         if in_job_queue:
             raise DeadLetter(f"{problem}: {error}") from None
-        warn(f"{problem}, and is ignored")
+        warn(f"{problem}, and is ignored: {error}")
         return None
 
 

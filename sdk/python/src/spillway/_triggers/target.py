@@ -13,6 +13,7 @@ from threading import Event
 from typing import Any
 
 from .._api.base import ThreadedView, backoff_delays, log, names_in, subscription_route
+from .._api.environment import environment_endpoint
 from .._bodies.downloads import Origin
 from .._bodies.sources import INLINE_BYTES
 from .._consuming.claims import EXCUSE_INTERVAL, Settler
@@ -76,8 +77,8 @@ class Target:
         self._is_async = is_async(self.handler)
         if not self._is_async and any(map(is_async, self.middleware)):
             raise TypeError("an async middleware needs a handler that is defined with async def")
-        if not self.client and (endpoint := os.environ.get("SPILLWAY_ENDPOINT")):
-            self.client = Client(endpoint, token=os.environ.get("SPILLWAY_TOKEN") or None)
+        if not self.client and environment_endpoint():
+            self.client = Client()
         # Requests run in threads, so they depend on no event loop. Without an address, the view only downloads bodies.
         self._view = ThreadedView(self.client or Client())
         middleware: Sequence[Any] = self.middleware
