@@ -32,7 +32,7 @@ class LateAcks:
         async def handle(message: Message) -> None:
             attempts.append(message.attempt)
             advance(700)
-            while not vars(message).get("_cancelled") or not Event.is_set(message.cancelled):
+            while vars(message).get("_cancelled") is None or not Event.is_set(message.cancelled):
                 Event().wait(0.002)
             observe(message)
             consumer.stop()

@@ -341,7 +341,7 @@ class ConsumerResults(ResultSupport, TriggerSupport):
 
         async def handle(message: Message) -> Result:
             advance(700)
-            while not vars(message).get("_cancelled") or not Event.is_set(message.cancelled):
+            while vars(message).get("_cancelled") is None or not Event.is_set(message.cancelled):
                 Event().wait(0.002)
             return Result("late")
 
