@@ -1,10 +1,9 @@
 // A job of an asynchronous trigger: starting it at most once for its claim, running its handler, and settling it.
-import { hasTimedOut } from "./claims.js";
+import { EXCUSE_INTERVAL } from "./claims.js";
 import { type JobReference, subscriptionRoute } from "./client.js";
 import { ClaimLostError, type Failure, jobCancelled, type Results, SpillwayError, toError, unexpectedResponse } from "./errors.js";
 import type { Message } from "./messages.js";
-import { StoppedError } from "./outcomes.js";
-import type { Json } from "./platform.js";
+import { type Json, sleep } from "./platform.js";
 import { randomId } from "./random.js";
 import { retryBatch } from "./retry.js";
 import type { Reference } from "./stored-body.js";
@@ -18,10 +17,6 @@ const START_TIMEOUT = 8;
 
 /** The shortest extension of a job whose result waits for the result topic. It is well above the longest backoff. */
 const MIN_BLOCKED_CLAIM = 30;
-
-/** The seconds by which an excused claim outlasts its job's timeout, so that the excuse can still be withdrawn. */
-const WITHDRAWAL_TIME = 5;
-const MAX_JOB_TIMEOUT = 43_200;
 
 type JobControl = Pick<AsyncJob<unknown>, "extend" | "handOff">;
 
@@ -95,6 +90,8 @@ async function sendStart({ connection, topic, name }: Subscription, request: Jso
 /** A started job. Its claim is extended only when the handler asks for that. */
 export class AsyncJob<T> {
   readonly subscription: Subscription;
+  /** Whether the handler has failed, and the job only waits to learn whether a stop was the cause. */
+  isInGrace = false;
   readonly #attempt: Attempt<T>;
   readonly #reference: JobReference;
   /** The `performance.now()` at which the claim ends. It counts from a request's start, so the server's deadline is later. */
@@ -122,14 +119,12 @@ export class AsyncJob<T> {
   /** Runs the handler and settles the job. If Spillway could not be told the outcome, it reports and returns that error. */
   async run(cutoff: Cutoff): Promise<unknown> {
     this.#watchExpiry();
-    const failure = await this.#attempt.run(cutoff);
+    const failure = await this.#attempt.run(cutoff, () => void this.#reportOverdue());
     this.#hasEnded = true;
     clearTimeout(this.#expiry);
     const { claim, claims } = this.#attempt;
-    // Lambda freezes a request that is in flight when the invocation ends.
-    const progress = claims.watch.finish([claim], Boolean(failure) || this.#isHandedOff);
-    if (progress) await progress;
     const error = await (failure ? this.#fail(failure.error) : this.#succeed(cutoff));
+    await claims.watch.finish([claim]); // a job that was handed off has had no ack or release to take its progress
     const isOver = error instanceof ClaimLostError || (error instanceof SpillwayError && error.code === "result_unconfirmed");
     return isOver ? undefined : error; // the receipt has nothing left to settle
   }
@@ -148,11 +143,11 @@ export class AsyncJob<T> {
     return extended;
   }
 
-  /** Excuses the job unless it has timed out, so that a kill costs it no attempt. A stop calls it repeatedly. */
+  /** Excuses the job unless it has timed out before, so that a kill costs it no attempt. A stop calls it repeatedly. */
   announceStop(): void {
     if (this.#isExcusing || this.#isHandedOff) return;
     this.#isExcusing = true;
-    this.#extending = this.#extending.then(() => this.#updateExcuse()).finally(() => (this.#isExcusing = false));
+    this.#extending = this.#extending.then(() => this.#excuse()).finally(() => (this.#isExcusing = false));
   }
 
   /** Cancels the requests that settle the job, which then waits for its timeout. */
@@ -160,11 +155,24 @@ export class AsyncJob<T> {
     this.#attempt.claims.abort();
   }
 
-  #updateExcuse(): Promise<void> {
+  async #excuse(): Promise<void> {
     const { claim, claims } = this.#attempt;
-    const isExcused = !this.#isClaimLost && !hasTimedOut(claim);
-    const left = (this.#expiresAt - performance.now()) / 1000 + (isExcused ? WITHDRAWAL_TIME : 0);
-    return claims.setExcuse([claim], isExcused, Math.min(Math.max(left, 1), MAX_JOB_TIMEOUT));
+    if (!this.#isClaimLost && !claim.timedOut?.isBeforeStop) await claims.setExcuse([claim], true, this.#secondsLeft());
+  }
+
+  async #reportOverdue(): Promise<void> {
+    const { claim, claims } = this.#attempt;
+    while (!this.#hasEnded && !this.#isClaimLost) {
+      this.#extending = this.#extending.then(() => claims.reportOverdue([claim], this.#secondsLeft()));
+      await this.#extending;
+      if (claim.isOverdue) return;
+      await sleep(EXCUSE_INTERVAL);
+    }
+  }
+
+  /** Returns the extension that leaves the job's timeout as it is. */
+  #secondsLeft(): number {
+    return Math.max((this.#expiresAt - performance.now()) / 1000, 1);
   }
 
   async #succeed(cutoff: Cutoff): Promise<unknown> {
@@ -184,11 +192,15 @@ export class AsyncJob<T> {
   }
 
   async #fail(error: unknown): Promise<unknown> {
+    const { claim, claims } = this.#attempt;
     if (this.#isClaimLost) {
-      this.#attempt.report(error);
-      return this.#extending.then(() => this.#updateExcuse());
+      claims.watch.remove(claim);
+      if (!claim.cancellation.isJobCancelled) this.#attempt.conclude(error);
+      return undefined;
     }
-    if (error instanceof StoppedError) return this.#attempt.claims.releaseInterrupted(this.#attempt.claim);
+    this.isInGrace = true;
+    await this.#attempt.graceFor(error);
+    this.isInGrace = false;
     return this.#attempt.release(error);
   }
 

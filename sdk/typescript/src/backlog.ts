@@ -2,7 +2,13 @@
 import type { Claim } from "./claims.js";
 
 /** The unstarted messages of one claim response that must be handled in order. Without ordering, each message is a group. */
-export type Group = { key?: string; claims: Claim[]; claimedAt: number };
+export type Group = {
+  key?: string;
+  claims: Claim[];
+  claimedAt: number;
+  /** The ID of the group's message whose handler is running. */
+  runningId?: string;
+};
 
 /** Hands out groups so that at most one message of a key runs at a time. */
 export class Backlog {
@@ -13,6 +19,9 @@ export class Backlog {
    * while its cancelled handler is still running.
    */
   readonly #byKey = new Map<string, Group[]>();
+
+  /** The group of each key that is between `next` and `finish`. */
+  readonly #started = new Map<string, Group>();
 
   constructor(readonly isOrdered: boolean) {}
 
@@ -25,7 +34,9 @@ export class Backlog {
     return this.#allGroups().reduce((sum, group) => sum + group.claims.length, 0);
   }
 
-  add(claims: Claim[], claimedAt: number): void {
+  /** Adds the messages of a claim response, and returns the earlier ones that it shows to be outdated. */
+  add(claims: Claim[], claimedAt: number): Claim[] {
+    const outdated: Claim[] = [];
     const added = new Map<string, Group>();
     for (const claim of claims) {
       const { key: text, key_base64 } = claim.entry;
@@ -34,6 +45,7 @@ export class Backlog {
         continue;
       }
       const key = `${text}/${key_base64}`;
+      if (!added.has(key)) outdated.push(...this.#freeKey(key, claims));
       const group = added.get(key) ?? this.#addGroup(key, claimedAt);
       group.claims.push(claim);
       added.set(key, group);
@@ -41,16 +53,20 @@ export class Backlog {
     // A message that runs alone goes first. Otherwise one that starts before it could crash or block the process during its last delivery.
     const first = claims.some((claim) => claim.entry.run_alone) ? this.#ready.findIndex((group) => group.claims[0]?.entry.run_alone) : -1;
     if (first > 0) this.#ready.unshift(...this.#ready.splice(first, 1));
+    return outdated;
   }
 
   /** Returns the next ready group. Its key is busy until the caller passes the group to `finish`. */
   next(): Group | undefined {
-    return this.#ready.shift();
+    const group = this.#ready.shift();
+    if (group?.key !== undefined) this.#started.set(group.key, group);
+    return group;
   }
 
   /** Makes the next message of the group's key ready. */
   finish(group: Group): void {
     if (group.key === undefined) return;
+    this.#started.delete(group.key);
     const remaining = this.#byKey.get(group.key)?.filter(({ claims }) => claims.length > 0) ?? [];
     if (remaining[0]) {
       this.#byKey.set(group.key, remaining);
@@ -88,6 +104,20 @@ export class Backlog {
     const claims = removeClaims(this.#allGroups());
     for (const group of this.#ready.splice(0)) this.finish(group);
     return claims;
+  }
+
+  /**
+   * The server delivers a key again only when its earlier claims have ended. Unless the running message is among those `delivered`, an
+   * operator has removed it, so its handler no longer holds the key. This returns the messages that were waiting for that handler.
+   */
+  #freeKey(key: string, delivered: Claim[]): Claim[] {
+    const running = this.#started.get(key);
+    if (running?.runningId === undefined || delivered.some(({ entry }) => entry.id === running.runningId)) return [];
+    const waiting = removeClaims(this.#byKey.get(key) ?? []);
+    this.#byKey.delete(key);
+    this.#started.delete(key);
+    running.key = undefined;
+    return waiting;
   }
 
   #addGroup(key: string, claimedAt: number): Group {

@@ -1,9 +1,10 @@
 // The claims that a consumer holds, and the requests that extend and settle them.
 import { Cancellation } from "./cancellation.js";
+import type { ClaimKeeper } from "./claim-keeper.js";
 import { isRetryable, JobCancelledError, type Results, SpillwayError, toError, TooLargeError } from "./errors.js";
 import type { Features } from "./features.js";
-import { batches, JobWatch } from "./job-watch.js";
-import { REASON_INTERRUPTED, REASON_POSTPONED } from "./outcomes.js";
+import { batches, JobWatch, MAX_VALUES, type Progress } from "./job-watch.js";
+import { REASON_POSTPONED } from "./outcomes.js";
 import { type Json, sleep } from "./platform.js";
 import { type EncodedResult, isResultBlocked } from "./result.js";
 import { isRefusal, ResultAcks } from "./result-acks.js";
@@ -23,13 +24,13 @@ const MIN_SETTLE_TIMEOUT = 1;
 const MAX_TIMEOUT = 8;
 /** The seconds that a message waits to run alone before it is excused, and between two attempts to change an excuse. */
 export const EXCUSE_INTERVAL = 0.25;
+/** The seconds that a cancelled handler has to return before it counts as hung. */
+export const CANCEL_GRACE = 5;
 
 /** For how many visibility timeouts a late ack is remembered. A redelivery whose response is lost returns after one. */
 const LATE_ACK_MEMORY = 2;
 
-const BLOCKED_HINT =
-  "although no request failed: the event loop was probably blocked, or the process suspended. " +
-  "Move synchronous work to a worker thread, or raise the subscription's visibility_timeout";
+const BLOCKED_HINT = "although no request failed: the event loop was blocked, or the process suspended, for most of the visibility_timeout";
 
 /** A claimed message. Its times are values of `performance.now()`. */
 export type Claim = {
@@ -45,19 +46,22 @@ export type Claim = {
   hasFailedExtension?: boolean;
   /** What the handler has returned. */
   result?: EncodedResult;
+  /** The progress that goes with its ack. */
+  progress?: Progress;
+  /** It is set when the handler exceeds the option `timeout`. A stop excuses only a timeout that follows it. */
+  timedOut?: { isBeforeStop: boolean };
+  /** Whether the server knows that the handler ignores its timeout. */
+  isOverdue?: boolean;
   /** Whether its ack follows the end of a claim, so that the server may deliver the message again at any moment. */
   isLate?: boolean;
   /** Whether the server would not count its expiry. It is undefined after a request has failed. */
   isExcused: boolean | undefined;
 };
 
-/** Returns whether a handler has exceeded the option `timeout` before anything else cancelled it. */
-export const hasTimedOut = ({ cancellation: { reason } }: Claim): boolean => reason instanceof SpillwayError && reason.code === "handler_timeout";
-
 /** How the ack of a result has ended. It has an `error` if Spillway could not be told an outcome. */
 export type Stored = { isStored: boolean; error?: unknown };
 
-type ReleaseFields = { reason: string; stack_trace?: string; delay?: number; dead_letter?: boolean; count_delivery?: boolean };
+export type ReleaseFields = { reason?: string; stack_trace?: string; delay?: number; dead_letter?: boolean; count_delivery?: boolean };
 
 type Postponement = { receipt: string; delay: number };
 
@@ -72,6 +76,15 @@ function remainingTtl({ expires_at, claim_expires_at }: ClaimedEntry, visibility
 }
 
 const receiptOf = (claim: Claim): string => claim.entry.receipt;
+
+/** Returns the field of an ack that has the last progress of its jobs. */
+async function progressOf(claims: Claim[]): Promise<Json> {
+  await Promise.all(claims.map(({ progress }) => progress?.sending));
+  const unsent = claims.filter(({ progress }) => progress?.unsent);
+  return unsent.length > 0 ? { progress: unsent.map((claim) => ({ receipt: receiptOf(claim), value: JSON.parse(claim.progress!.unsent!) as unknown })) } : {};
+}
+
+const hasProgress = (claim: Claim): boolean => claim.progress !== undefined;
 
 /** A request that times out after the claim's end was held up by a blocked event loop itself, and is not the cause. */
 function recordFailedExtension(claim: Claim): void {
@@ -112,7 +125,7 @@ export class Claims {
   /** The claims whose results are being stored. They stay held meanwhile, so that they are extended. */
   readonly #storing = new Map<Claim, Promise<unknown>>();
   readonly #held = new Set<Claim>();
-  readonly #acks: string[] = [];
+  readonly #acks: Claim[] = [];
   /** The messages whose handlers have succeeded after the end of their claims, by ID. */
   readonly #lateAcks = new Map<string, { attempt: number; forgetAt: number; result?: EncodedResult }>();
   /** The results of a failed request share its error, which is reported once. */
@@ -126,13 +139,19 @@ export class Claims {
   readonly #settling = new Map<AbortController, Promise<unknown>>();
   #extending?: Promise<void>;
   #isExcusing = false;
+  #isReportingOverdue = false;
   #acksInFlight = 0;
   #isStopping = false;
   /** The receipts whose ack or release has failed since the stop. */
   readonly #unsettled = new Set<string>();
   readonly #aborted = new AbortController();
 
-  constructor(readonly subscription: Subscription, readonly visibilityTimeout: number, readonly watch = new JobWatch(subscription)) {}
+  constructor(
+    readonly subscription: Subscription,
+    readonly visibilityTimeout: number,
+    readonly watch = new JobWatch(subscription),
+    readonly keeper?: ClaimKeeper,
+  ) {}
 
   /** Holds the messages of a claim response. */
   add(entries: ClaimedEntry[], features: Features, waitEndsAt: number): Claim[] {
@@ -140,6 +159,7 @@ export class Claims {
     const expiresAt = now + 1000 * this.visibilityTimeout;
     // A response that arrives after the poll's wait was delayed, so its claims may be older than they seem.
     const extendAt = Math.min(now, waitEndsAt) + (1000 * this.visibilityTimeout) / 3;
+    if (entries.length > 0) this.keeper?.updateRoutes();
     return entries.map((entry) => {
       const ttlEndsAt = now + remainingTtl(entry, this.visibilityTimeout);
       const claim = { entry, features, cancellation: new Cancellation(), ttlEndsAt, extendAt, expiresAt, isExcused: false };
@@ -160,18 +180,21 @@ export class Claims {
    */
   ack(claim: Claim, dueAt: number): void {
     const now = performance.now();
+    if (now >= claim.expiresAt) this.#adoptExtensions(now);
     if (now >= claim.expiresAt || !this.holds(claim)) {
       if (this.holds(claim)) this.subscription.warn(this.#expiryError([claim])); // the handler has returned before `maintain` could run
       this.#rememberLateAck(claim);
     }
     this.#acksDueAt = Math.min(this.#acksDueAt, dueAt);
     if (claim.result) return;
+    claim.progress = this.watch.conclude(claim);
     this.#drop(claim);
-    this.#acks.push(claim.entry.receipt);
+    this.#acks.push(claim);
   }
 
   /** Queues the ack of a claim with a result. If the server refuses the result, `fail` releases the message. */
   storeResult(claim: Claim, fail: (error: unknown) => Promise<unknown>): Promise<Stored> {
+    claim.progress = this.watch.conclude(claim);
     const stored = this.results.add(claim).then((error) => this.#finishResult(claim, error, fail));
     this.#storing.set(claim, stored);
     return stored.finally(() => this.#storing.delete(claim));
@@ -195,14 +218,15 @@ export class Claims {
 
   /** Acknowledges a message at once, and returns the error if that has not succeeded. */
   tryAck(claim: Claim): Promise<unknown> {
+    claim.progress = this.watch.conclude(claim);
     this.#drop(claim);
-    return this.#track((signal) => this.#settleBatch("ack", [receiptOf(claim)], {}, signal, [claim]));
+    return this.#sendAcks([claim], [claim]);
   }
 
-  /** Takes the queued acks for a claim request. If they are too many, it sends them separately instead. */
+  /** Takes the queued acks for a claim request. If they are too many or have progress, it sends them separately instead. */
   piggybackAcks(): PiggybackedAcks | undefined {
-    if (this.#acks.length > MAX_PIGGYBACKED_ACKS) this.#flushAcks();
-    const receipts = this.#takeAcks();
+    if (this.#acks.length > MAX_PIGGYBACKED_ACKS || this.#acks.some(hasProgress)) this.#flushAcks();
+    const receipts = this.#takeAcks().map(receiptOf);
     if (receipts.length === 0) return undefined;
     const endSpan = traceSettle(this.subscription, "ack", receipts.length);
     return {
@@ -210,6 +234,7 @@ export class Claims {
       finish: (results, error) => {
         const failure = results?.find((result) => result.error)?.error;
         endSpan?.(failure ? toError(failure) : error);
+        this.keeper?.remove(receipts.filter((_, i) => results?.[i] && !results[i].error));
         // A separate request retries the failed acks or reports their errors.
         void this.#settle("ack", receipts.filter((_, i) => !results?.[i] || results[i].error));
       },
@@ -248,18 +273,29 @@ export class Claims {
     return this.#settle("release", held.map(receiptOf), { delay, count_delivery: false }, this.#letGo(held));
   }
 
-  /** Releases a message whose handler a stop has cancelled, without counting the delivery. */
-  async releaseInterrupted(claim: Claim): Promise<unknown> {
-    return this.holds(claim) ? this.tryRelease(claim, { reason: REASON_INTERRUPTED, delay: 0, count_delivery: false }) : undefined;
-  }
-
-  /** Excuses the claims, so that a kill costs no attempt unless a handler has timed out. A stop calls it repeatedly. */
+  /** Excuses the claims, so that a kill costs no attempt unless a handler has timed out before the stop. A stop calls it repeatedly. */
   async announceStop(): Promise<void> {
     if (this.#isExcusing) return;
     this.#isExcusing = true;
-    await this.setExcuse([...this.#held].filter((claim) => !hasTimedOut(claim)), true);
-    await this.setExcuse([...this.#held].filter(hasTimedOut), false);
+    await this.setExcuse([...this.#held].filter((claim) => !claim.timedOut?.isBeforeStop), true);
     this.#isExcusing = false;
+  }
+
+  /** Tells the server that handlers ignore their timeout, unless it knows. A failure is left to the next call. */
+  async reportOverdue(claims: Claim[], seconds = this.visibilityTimeout): Promise<void> {
+    const unreported = claims.filter((claim) => !claim.isOverdue && this.holds(claim));
+    if (this.#isReportingOverdue || unreported.length === 0) return;
+    this.#isReportingOverdue = true;
+    const options = { signal: this.#aborted.signal, timeout: MAX_TIMEOUT };
+    for (const batch of batches(unreported)) {
+      try {
+        const { results } = await this.watch.extend(batch, { visibility_timeout: seconds, overdue: true }, options);
+        for (const [i, claim] of batch.entries()) claim.isOverdue = !results[i]!.error?.retryable;
+      } catch (error) {
+        for (const claim of batch) claim.isOverdue = !isRetryable(error);
+      }
+    }
+    this.#isReportingOverdue = false;
   }
 
   /** Makes one attempt. It leaves lost claims to the next extension, because they may just have been settled. */
@@ -285,6 +321,8 @@ export class Claims {
   maintain(now: number): void {
     if (now >= this.#acksDueAt) this.#flushAcks();
     if (now >= this.#postponementsDueAt) this.#flushPostponements(); // handlers that block the event loop hold up the timer
+    this.keeper?.beat();
+    this.#adoptExtensions(now);
     const expired = [...this.#held].filter((claim) => now >= claim.expiresAt);
     if (expired.length > 0) this.#lose(expired, this.#expiryError(expired));
     for (const [id, { forgetAt }] of this.#lateAcks) if (now >= forgetAt) this.#lateAcks.delete(id);
@@ -327,6 +365,7 @@ export class Claims {
     this.flush();
     while (this.#settling.size + this.#storing.size > 0) await Promise.all([...this.#settling.values(), ...this.#storing.values()]);
     this.abort();
+    this.keeper?.close();
     const count = this.#unsettled.size + this.#held.size;
     await this.#letGo([...this.#held]);
     if (count === 0) return;
@@ -345,6 +384,13 @@ export class Claims {
     return this.watch.finish(claims);
   }
 
+  /** Takes over what the keeper has extended while the event loop was blocked. The next extension is due at once, and finds any cancel. */
+  #adoptExtensions(now: number): void {
+    const extended = this.keeper?.takeExtensions();
+    if (!extended) return;
+    for (const claim of this.#held) claim.expiresAt = Math.max(claim.expiresAt, now + (extended.get(receiptOf(claim)) ?? -Infinity));
+  }
+
   #rememberLateAck(claim: Claim): void {
     const { entry: { id, attempt }, result } = claim;
     claim.isLate = true;
@@ -352,7 +398,7 @@ export class Claims {
   }
 
   /** Returns the plain acks, and sends those with results, which no claim request can carry. */
-  #takeAcks(): string[] {
+  #takeAcks(): Claim[] {
     this.results.flush();
     clearTimeout(this.#ackTimer);
     this.#ackTimer = undefined;
@@ -361,7 +407,15 @@ export class Claims {
   }
 
   #flushAcks(): void {
-    void this.#settle("ack", this.#takeAcks());
+    const claims = this.#takeAcks();
+    for (const batch of batches(claims, claims.some(hasProgress) ? MAX_VALUES : undefined)) void this.#sendAcks(batch);
+  }
+
+  #sendAcks(claims: Claim[], extended?: Claim[]): Promise<unknown> {
+    return this.#track(async (signal) => {
+      const fields = claims.some(hasProgress) ? await progressOf(claims) : {};
+      return this.#settleBatch("ack", claims.map(receiptOf), fields, signal, extended);
+    });
   }
 
   #flushPostponements(): void {
@@ -399,7 +453,8 @@ export class Claims {
     return this.#track(async (signal) => {
       const endSpan = traceSettle(this.subscription, "ack", claims.length);
       try {
-        const response = await this.#sendWithRetries("ack", claims.map(receiptOf), { results }, signal, claims);
+        const fields = claims.some(hasProgress) ? { results, ...(await progressOf(claims)) } : { results };
+        const response = await this.#sendWithRetries("ack", claims.map(receiptOf), fields, signal, claims);
         const errors = errorsOf(response);
         endSpan?.(errors.find(Boolean));
         return errors;
@@ -412,6 +467,7 @@ export class Claims {
 
   async #finishResult(claim: Claim, error: unknown, fail: (error: unknown) => Promise<unknown>): Promise<Stored> {
     claim.result = undefined;
+    this.keeper?.remove([receiptOf(claim)]);
     if (isRefusal(error)) {
       this.#lateAcks.delete(claim.entry.id); // the next delivery must run the handler
       return { isStored: false, error: await fail(error) };
@@ -435,6 +491,7 @@ export class Claims {
       errors = receipts.map(() => error);
     }
     if (action === "ack") this.#acksInFlight--;
+    this.keeper?.remove(receipts);
     if (this.#isStopping) {
       for (const [i, receipt] of receipts.entries()) {
         if (errors[i]) this.#unsettled.add(receipt);
@@ -478,6 +535,7 @@ export class Claims {
 
   async #extendAll(): Promise<void> {
     for (const batch of batches([...this.#held])) await this.#extend(batch);
+    this.keeper?.updateRoutes();
   }
 
   /** Makes one attempt, whose timeout leaves time for another before the first of the claims expires. */
@@ -495,7 +553,7 @@ export class Claims {
         const { error } = results[i]!;
         if (!error) {
           claim.extendAt = sentAt + duration / 3;
-          claim.expiresAt = sentAt + duration;
+          claim.expiresAt = Math.max(claim.expiresAt, sentAt + duration); // the keeper may have extended it since
           claim.hasFailedExtension = false;
         } else if (error.retryable) {
           recordFailedExtension(claim);
@@ -519,6 +577,7 @@ export class Claims {
   }
 
   #lose(claims: Claim[], error: SpillwayError): void {
+    this.keeper?.remove(claims.map(receiptOf));
     for (const claim of claims) {
       this.#drop(claim);
       claim.cancellation.loseClaim(error);

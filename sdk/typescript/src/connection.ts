@@ -1,12 +1,13 @@
 // Single attempts of API requests: the choice of an address, credentials, and what responses say about the server.
 import { Affinity } from "./affinity.js";
+import type { Route } from "./claim-keeper.js";
 import { CertificateError, isRetryable, markUnsent, toError, UnavailableError, unexpectedResponse } from "./errors.js";
 import type { Results, SpillwayError } from "./errors.js";
 import { type Exchange, exchange, mayBeCutOff, origin, parseObject, parseUrl, redirectTarget, responseError } from "./http.js";
 import { throwNoResponse, TIMEOUT, validateRequest } from "./http.js";
 import { abortable, type ApiResponse, type Authorities, type Fetch, type HttpRequest, type Json, platform, type Strings } from "./platform.js";
 import { callHook } from "./report.js";
-import { CredentialsError, detect, type Signer, sigV4 } from "./sigv4.js";
+import { CredentialsError, detect, lastKeys, type Signer, sigV4 } from "./sigv4.js";
 import { waitAtMost } from "./waiting.js";
 import { rejectUnknown } from "./validate.js";
 
@@ -113,6 +114,8 @@ export class Connection {
   readonly transport: Pick<HttpRequest, "ca" | "fetch">;
   /** The milliseconds that are added to the local time in signatures. */
   #signingOffset = 0;
+  /** What the option `sign`, and a signer, have last added to a request. */
+  readonly #lastAdded: { bySign?: Strings; bySigner?: Strings } = {};
   #current = 0;
   /** How many times a failure has changed the current address. */
   #moves = 0;
@@ -202,6 +205,25 @@ export class Connection {
     const entries = json.results ?? json.uploads;
     if (entries?.some(({ error }) => error?.code === "unavailable" || error?.code === "outcome_unknown")) failOver();
     return { json, headers };
+  }
+
+  /** Returns how a thread that cannot call the application's functions sends a consumer's requests, from the current address on. */
+  routes(): Route[] {
+    const { token, consumer_name = platform.processName?.() } = this.options;
+    const { bySign, bySigner } = this.#lastAdded;
+    const isAuthorized = Object.keys(bySign ?? {}).some((name) => name.toLowerCase() === "authorization");
+    return [...this.#addresses.slice(this.#current), ...this.#addresses.slice(0, this.#current)].map(({ url, signer, basicAuth }) => {
+      const headers: Strings = { "content-type": "application/json", ...bySign };
+      if (consumer_name) headers[CONSUMER] = consumer_name;
+      if (this.#deployment) headers[DEPLOYMENT] = this.#deployment.id;
+      if (signer && !isAuthorized) {
+        const key = lastKeys.get(signer);
+        return key ? { url, headers, aws: { ...key, ...detect(url), clockOffset: this.#signingOffset } } : { url, headers: { ...headers, ...bySigner } };
+      }
+      if (token) headers.authorization = `Bearer ${token.trim()}`;
+      else if (basicAuth && !isAuthorized) headers.authorization = basicAuth;
+      return { url, headers };
+    });
   }
 
   /** Redirects a presigned URL of one of the servers to the current one, since all of them accept it. */
@@ -320,12 +342,15 @@ export class Connection {
   /** Returns all headers of one attempt. */
   async #addCredentials({ signer, basicAuth }: Address, method: string, url: string, own: Strings, body?: string): Promise<Strings> {
     const { sign, token } = this.options;
-    const headers: Strings = { ...own, ...(await sign?.(method, url, body)) };
+    const bySign = await sign?.(method, url, body);
+    this.#lastAdded.bySign = bySign;
+    const headers: Strings = { ...own, ...bySign };
     const isAuthorized = Object.keys(headers).some((name) => name.toLowerCase() === "authorization");
     if (signer && !isAuthorized) {
       validateRequest(method, headers, body);
       try {
-        return { ...headers, ...(await signer(method, url, headers, body, new Date(Date.now() + this.#signingOffset))) };
+        this.#lastAdded.bySigner = await signer(method, url, headers, body, new Date(Date.now() + this.#signingOffset));
+        return { ...headers, ...this.#lastAdded.bySigner };
       } catch (error) {
         if (!(error instanceof CredentialsError)) throw error;
         throw toError({ code: "no_credentials", message: error.message, retryable: error.retryable });

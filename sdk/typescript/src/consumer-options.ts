@@ -17,7 +17,7 @@ export interface ConsumerOptions<T = unknown> {
   warn?: (error: unknown) => void;
   /** Receives the error of each failed attempt, in place of `warn`, and is told which message has failed. */
   on_failure?: (error: unknown, attempt: FailedAttempt) => void;
-  /** Seconds after which `message.signal` aborts and the attempt fails. The handler keeps its slot and key until it returns. */
+  /** Seconds after which `message.signal` aborts and the attempt fails. The handler keeps its claim, slot and key until it returns. */
   timeout?: number;
   /**
    * Seconds for which a stop waits for running handlers before it cancels them; no limit by default.

@@ -73,8 +73,8 @@ export class Consumer<T = unknown> {
   }
 
   /**
-   * Tells `run` to release the unstarted messages, wait for the running handlers, and return. Their jobs lose no attempt if the
-   * process is killed meanwhile.
+   * Tells `run` to release the unstarted messages, wait for the running handlers, and return. Their jobs lose no attempt if they
+   * fail or the process is killed meanwhile.
    * A stop is final: a later `run` returns at once.
    */
   stop(): void {

@@ -1,19 +1,21 @@
 // One run of a consumer: claiming messages, assigning them to slots, giving back what cannot start soon, and stopping.
 import { Backlog, type Group } from "./backlog.js";
 import { ClaimSizer, DEFAULT_MAX_MESSAGES } from "./claim-size.js";
-import { type Claim, Claims, EXCUSE_INTERVAL, hasTimedOut, type Stored } from "./claims.js";
+import { CANCEL_GRACE, type Claim, Claims, EXCUSE_INTERVAL, type Stored } from "./claims.js";
 import type { ConsumerOptions } from "./consumer-options.js";
-import { toError } from "./errors.js";
+import { stillRunning, toError } from "./errors.js";
 import { CHECKS_PER_HORIZON, needsFreeSlot, staleAfter, starvesOtherKeys } from "./give-back.js";
 import { isPaused, joinIsolation, leaveIsolation, type Participant, Turn, UNRELATED_LIMIT } from "./isolation.js";
+import { GiveBack, StoppedError } from "./outcomes.js";
 import { sleep } from "./platform.js";
 import { PollSchedule } from "./poll-schedule.js";
 import { Poller } from "./poller.js";
 import { type Outcome, Processor } from "./processor.js";
 import type { SubscriptionSettings } from "./schemas.js";
 import type { PoolMember, Share } from "./slots.js";
+import { Stop } from "./stop.js";
 import type { Subscription } from "./subscription.js";
-import { Condition, waitAtMost } from "./waiting.js";
+import { Condition, Limiter, waitAtMost } from "./waiting.js";
 
 const SERVER_MAX_MESSAGES = 10_000;
 
@@ -27,8 +29,7 @@ const CLAIM_LINGER = 0.02;
 /** The bounds of the time that requests get between two handlers that block the event loop. */
 const MIN_CATCH_UP = 0.005;
 const MAX_CATCH_UP = 2;
-/** How long a cancelled handler has to return before it counts as hung, normally and at the end of `drain_timeout`. */
-const CANCEL_GRACE = 5;
+/** How long a cancelled handler has to return at the end of `drain_timeout`. */
 const DRAIN_GRACE = 1;
 /** How long the release of a failed message may occupy a slot of a pool. */
 const SLOW_RELEASE = 1;
@@ -40,7 +41,7 @@ const SETTLE_AFTER_CLAIM = 3;
  * A message that occupies a slot. After its handler has returned, a job may still be releasing the message.
  * It has a `turn` if it must run alone.
  */
-type Job = { claim: Claim; group: Group; startedAt: number; hasReturned: boolean; failedAt?: number; isAbandoned: boolean; turn?: Turn };
+type Job = { claim: Claim; group: Group; startedAt: number; hasReturned: boolean; failedAt?: number; turn?: Turn };
 
 /** Runs once. With a `share`, its slots belong to a pool. Points in time are values of `performance.now()`. */
 export class Dispatcher<T> implements PoolMember, Participant {
@@ -53,6 +54,12 @@ export class Dispatcher<T> implements PoolMember, Participant {
   readonly #jobs = new Set<Job>();
   /** The jobs that have returned their slots to the pool early, because their releases are slow. */
   readonly #slowReleases = new Set<Job>();
+  /** The failed jobs that have left their slots, and keep their keys until they are released. */
+  readonly #failed = new Set<Job>();
+  readonly #failedReleases: Limiter;
+  /** The jobs whose handlers are running, by the ID of their message. */
+  readonly #handling = new Map<string, Job>();
+  readonly #stop = new Stop();
   readonly #changed = new Condition();
   #finishedJobs = 0;
   /** Whether the latest handler that has succeeded has returned a result. No claim request can carry such an ack. */
@@ -66,7 +73,6 @@ export class Dispatcher<T> implements PoolMember, Participant {
   /** It is set from the start of a claim request until its messages are in the backlog or given back. */
   #isClaiming = false;
   #wasPaused = false;
-  #isStopping = false;
   #hasDrainTimedOut = false;
   #hasEnded = false;
   #fatal?: unknown;
@@ -79,10 +85,12 @@ export class Dispatcher<T> implements PoolMember, Participant {
   ) {
     this.#sizer = new ClaimSizer(share?.maxSlots ?? Math.ceil(options.concurrency ?? 1), 1000 * settings.visibility_timeout);
     this.#schedule = new PollSchedule(options.wait ?? undefined);
-    this.#claims = new Claims(subscription, settings.visibility_timeout);
+    const keeper = subscription.startKeeper(settings.visibility_timeout, options.timeout);
+    this.#claims = new Claims(subscription, settings.visibility_timeout, undefined, keeper);
+    this.#failedReleases = new Limiter(this.#sizer.slots);
     this.#poller = new Poller(subscription, this.#claims, this.#schedule);
     this.#backlog = new Backlog(settings.ordering === "key");
-    this.#processor = new Processor(subscription, this.#claims, settings, options, (error) => this.#abort(error));
+    this.#processor = new Processor(subscription, this.#claims, settings, options, { stop: this.#stop, abort: (error) => this.#abort(error) });
     this.#tickInterval = this.#sizer.horizon / CHECKS_PER_HORIZON / 2; // a tick may then be late by a whole interval
     if (share) share.member = this;
   }
@@ -100,7 +108,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
   }
 
   get isStopping(): boolean {
-    return this.#isStopping;
+    return this.#stop.hasBegun;
   }
 
   get hasReady(): boolean {
@@ -127,7 +135,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
     joinIsolation(this);
     const ticker = setInterval(() => this.#maintain(), this.#tickInterval);
     const claiming = this.#keepClaiming().catch((error: unknown) => this.#abort(error));
-    await this.#changed.until(() => this.#isStopping);
+    await this.#changed.until(() => this.isStopping);
     await this.#drainHandlers();
     await this.#settleRemaining(claiming);
     clearInterval(ticker);
@@ -138,8 +146,8 @@ export class Dispatcher<T> implements PoolMember, Participant {
   }
 
   stop(): void {
-    if (this.#isStopping) return;
-    this.#isStopping = true;
+    if (this.isStopping) return;
+    this.#stop.begin();
     const awaitsResultTopic = (this.options.drain_timeout ?? Infinity) === Infinity;
     this.#claims.stop(awaitsResultTopic);
     this.#processor.stop(awaitsResultTopic);
@@ -157,7 +165,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
   }
 
   resume(): void {
-    if (this.#wasPaused && !isPaused(this) && !this.#isStopping) {
+    if (this.#wasPaused && !isPaused(this) && !this.isStopping) {
       this.#wasPaused = false;
       this.share?.assumeBacklogBy(performance.now()); // so that the sources of a pool claim in their order again
       queueMicrotask(() => this.#fillSlots()); // after the other sources have resumed
@@ -166,9 +174,9 @@ export class Dispatcher<T> implements PoolMember, Participant {
   }
 
   async quiesce(isCancelled: () => boolean): Promise<void> {
-    // A hung handler may never return, and its attempt has failed already.
+    // A hung handler may never return, and its attempt cannot succeed.
     const isBusy = (job: Job): boolean => job.hasReturned || !(job.turn?.isWaiting || this.#isHung(job, performance.now()));
-    await this.#changed.until(() => isCancelled() || this.#hasEnded || (!this.#isClaiming && ![...this.#jobs].some(isBusy)));
+    await this.#changed.until(() => isCancelled() || this.#hasEnded || (!this.#isClaiming && this.#failed.size === 0 && ![...this.#jobs].some(isBusy)));
     this.#claims.flush();
     while (this.#claims.isSettling && !isCancelled()) await this.#claims.waitForRequests();
   }
@@ -184,7 +192,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
     this.share?.pool.acquire(this.share, now);
     const group = this.#backlog.next()!;
     const claim = group.claims.shift()!;
-    void this.#runJob({ claim, group, startedAt: now, hasReturned: false, isAbandoned: false });
+    void this.#runJob({ claim, group, startedAt: now, hasReturned: false });
     if (!this.hasReady) this.wake();
     return true;
   }
@@ -201,8 +209,8 @@ export class Dispatcher<T> implements PoolMember, Participant {
   async #keepClaiming(): Promise<void> {
     const limit = Math.min(this.options.max_messages ?? DEFAULT_MAX_MESSAGES, SERVER_MAX_MESSAGES);
     this.share?.pool.fill();
-    while (!this.#isStopping && !this.#needsMessages()) await this.#waitFor(() => this.#needsMessages());
-    while (!this.#isStopping) {
+    while (!this.isStopping && !this.#needsMessages()) await this.#waitFor(() => this.#needsMessages());
+    while (!this.isStopping) {
       const sentAt = performance.now();
       const size = Math.min(this.#claimSize(sentAt), limit);
       const finishedBefore = this.#finishedJobs;
@@ -219,15 +227,15 @@ export class Dispatcher<T> implements PoolMember, Participant {
       this.share?.recordClaim(claims, enough, isLongPoll ? 0 : now - sentAt, now);
       if (needsSlots) this.share?.assumeBacklogBy(now);
       if (end) this.stop();
-      if (this.#isStopping) {
+      if (this.isStopping) {
         void this.#claims.releaseUnhandled(claims);
         this.share?.pool.fill(); // the other subscriptions continue when a sealed topic is drained
         return;
       }
       // The jobs after a quiet period may be slow, so measure again unless requests must be saved.
       if (isLongPoll && claims.length === 0 && !more && !hasFailed && !this.#schedule.isMetered) this.#sizer.reset();
-      if (isPaused(this)) void this.#giveBack(claims);
-      else this.#backlog.add(claims, now);
+      const unwanted = isPaused(this) ? claims : this.#backlog.add(claims, now);
+      if (unwanted.length > 0) void this.#giveBack(unwanted);
       this.#fillSlots();
       if (this.#schedule.pause > 0) {
         // A settled message ends an idle pause, because it may have unblocked its key.
@@ -236,7 +244,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
       do {
         await this.#waitFor(() => this.#needsMessages());
         await this.#waitForFastHandlers(claims.length === size);
-      } while (!this.#isStopping && !this.#needsMessages());
+      } while (!this.isStopping && !this.#needsMessages());
     }
   }
 
@@ -303,32 +311,63 @@ export class Dispatcher<T> implements PoolMember, Participant {
     this.#jobs.add(job);
     const outcome = await this.#attempt(job);
     job.hasReturned = true;
-    if (outcome === "handled" && !job.isAbandoned) {
+    const isSample = typeof outcome === "object" ? !(outcome.error instanceof GiveBack) : outcome === "handled";
+    if (outcome === "handled") {
       this.#claims.ack(claim, job.startedAt + this.#sizer.horizon);
       this.#hasResults = claim.result !== undefined;
       const stored = claim.result && this.#processor.storeResult(claim).finally(() => this.#onResultSettled());
-      if (this.#poller.isPolling || this.#isStopping) this.#claims.flushAcksSoon(this.#ackLinger(claim));
+      if (this.#poller.isPolling || this.isStopping) this.#claims.flushAcksSoon(this.#ackLinger(claim));
       if (stored && group.claims.length > 0) await this.#storeBeforeFollowers(stored, group);
     } else {
       job.failedAt = performance.now();
       this.#changed.notify(); // the deadline of a stop starts now, and covers the release
-      if (outcome === "skipped") {
-        await this.#claims.releaseUnhandled([claim]);
-      } else if (this.#hasDrainTimedOut && !hasTimedOut(claim)) {
-        await this.#claims.releaseInterrupted(claim); // the message is not at fault, so a deployment must not dead-letter it
-      } else if (typeof outcome === "object" && !job.isAbandoned) {
-        await this.#processor.fail(claim, outcome.error, group.claims.length > 0);
-      }
-      // The later messages of the key must not overtake a message that will be redelivered.
-      if (outcome !== "skipped") await this.#claims.releaseUnhandled(group.claims.splice(0));
+      if (typeof outcome === "object" && this.#processor.needsGrace(claim, outcome.error)) return this.#releaseAfterGrace(job, outcome);
+      await this.#release(job, outcome);
     }
+    this.#leaveSlot(job, isSample);
+    this.#finish(job);
+  }
+
+  async #release({ claim, group }: Job, outcome: Exclude<Outcome, "handled">): Promise<void> {
+    if (outcome === "skipped") return void (await this.#claims.releaseUnhandled([claim]));
+    if (outcome !== "lost") {
+      const error = this.#hasDrainTimedOut && !claim.timedOut ? new StoppedError() : outcome.error;
+      await this.#processor.fail(claim, error, group.claims.length > 0);
+    }
+    // The later messages of the key must not overtake a message that will be redelivered.
+    await this.#claims.releaseUnhandled(group.claims.splice(0));
+  }
+
+  /** A failure needs no slot to learn whether a stop has caused it. It keeps one only while earlier failures wait for a request. */
+  async #releaseAfterGrace(job: Job, outcome: { error: unknown }): Promise<void> {
+    this.#failed.add(job);
+    let isReleased = false;
+    const released = this.#stop.grace().then(async () => {
+      await this.#failedReleases.run(() => this.#release(job, outcome));
+      isReleased = true;
+      this.#changed.notify();
+    });
+    await this.#changed.until(() => isReleased || !this.#failedReleases.hasQueue);
+    this.#leaveSlot(job, true);
+    this.#fillSlots();
+    await released;
+    this.#failed.delete(job);
+    this.#finish(job);
+  }
+
+  /** `isSample` says whether the job's duration tells how long handlers take. */
+  #leaveSlot(job: Job, isSample: boolean): void {
     const now = performance.now();
-    if (outcome !== "skipped" && outcome !== "lost" && !claim.cancellation.isJobCancelled) this.#sizer.record(now - job.startedAt, now);
-    const slowKey = this.#removeSlowKey(group, now);
+    if (isSample && !job.claim.cancellation.isJobCancelled) this.#sizer.record(now - job.startedAt, now);
+    const slowKey = this.#failed.has(job) ? [] : this.#removeSlowKey(job.group, now);
     if (slowKey.length > 0) void this.#giveBack(slowKey);
     this.#jobs.delete(job);
-    job.turn?.end();
     if (!this.#slowReleases.delete(job)) this.share?.pool.release(this.share);
+  }
+
+  /** Lets the job's key continue, and the other jobs if it has run alone. */
+  #finish({ turn, group }: Job): void {
+    turn?.end();
     this.#finishedJobs++;
     this.#backlog.finish(group);
     this.#fillSlots();
@@ -354,25 +393,32 @@ export class Dispatcher<T> implements PoolMember, Participant {
     this.#changed.notify();
   }
 
-  /** Makes the job's attempt, unless an earlier delivery of its message succeeds here after losing its claim. */
+  /** Makes the job's attempt, unless an earlier delivery of its message is still running here, or succeeds after losing its claim. */
   async #attempt(job: Job): Promise<Outcome> {
-    const { claim } = job;
-    const earlier = this.#earlierDelivery(claim);
+    const { claim, group } = job;
+    const { id } = claim.entry;
+    const earlier = this.#handling.get(id);
     if (earlier) {
-      await this.#waitFor(() => earlier.hasReturned || earlier.claim.cancellation.failure !== undefined);
-      if (this.#isStopping && !earlier.hasReturned) return "skipped";
+      await this.#waitFor(() => earlier.hasReturned || this.#hasOutlastedGrace(earlier, performance.now()), CANCEL_GRACE);
+      if (this.isStopping && !earlier.hasReturned) return "skipped";
+      if (this.#handling.has(id)) return { error: new GiveBack(stillRunning(id), CANCEL_GRACE) };
     }
     if (this.#claims.repeatsLateAck(claim)) return "handled";
     if (claim.entry.run_alone) {
       const hasTurn = await this.#waitForTurn(job);
       if (!hasTurn) return "skipped";
     }
-    return this.#processor.attempt(claim);
+    this.#handling.set(id, job);
+    group.runningId = id;
+    const outcome = await this.#processor.attempt(claim);
+    group.runningId = undefined;
+    this.#handling.delete(id);
+    return outcome;
   }
 
   /** Waits until a job can run alone, and returns false if its message must be given back instead. */
   async #waitForTurn(job: Job): Promise<boolean> {
-    if (this.#isStopping) return false;
+    if (this.isStopping) return false;
     job.turn = new Turn(this);
     const waiting = job.turn.wait();
     // A crash during the wait must not use up the last attempt, but one after the start must.
@@ -383,7 +429,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
     }
     const result = await waiting;
     if (result === "ended") return false;
-    while (job.claim.isExcused !== false && !this.#isStopping && this.#claims.holds(job.claim)) {
+    while (job.claim.isExcused !== false && !this.isStopping && this.#claims.holds(job.claim)) {
       await this.#claims.setExcuse([job.claim], false);
       if (job.claim.isExcused === undefined) await sleep(EXCUSE_INTERVAL);
     }
@@ -393,13 +439,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
       const message = `message ${id} may have crashed a worker, but cannot run alone: other consumers are still busy after ${UNRELATED_LIMIT} s`;
       this.subscription.warn(toError({ code: "not_isolated", message, details: { id } }));
     }
-    return !this.#isStopping;
-  }
-
-  /** Returns the job that is still running an earlier attempt of the message, and may yet succeed. */
-  #earlierDelivery({ entry: { id, attempt } }: Claim): Job | undefined {
-    if (attempt === 1) return undefined;
-    return this.#runningJobs().find(({ claim }) => claim.entry.id === id && claim.entry.attempt < attempt && !claim.cancellation.failure);
+    return !this.isStopping;
   }
 
   /** Removes the followers of a handler that has just returned, if they would keep the last slot from other keys for long. */
@@ -429,14 +469,15 @@ export class Dispatcher<T> implements PoolMember, Participant {
     const now = performance.now();
     this.#wasTickLate = this.#wasBlocked(now);
     this.#lastTickAt = now;
-    for (const job of this.#runningJobs()) {
-      if (this.#isHung(job, now)) this.#abandon(job);
+    const running = this.#runningJobs();
+    for (const job of running) {
       if (job.turn?.isWaiting ? !this.#claims.holds(job.claim) : this.#isHung(job, now)) job.turn?.end();
     }
     const stale = this.#removeStale(now);
     if (stale.length > 0) void this.#giveBack(stale);
     this.#claims.maintain(now);
-    if (this.#isStopping) void this.#claims.announceStop();
+    void this.#claims.reportOverdue(running.filter((job) => job.claim.timedOut && this.#isHung(job, now)).map(({ claim }) => claim));
+    if (this.isStopping) void this.#claims.announceStop();
     if (this.share) this.#maintainPool(this.share, now);
     this.#changed.notify(); // a handler may have been cancelled, or count as hung by now
   }
@@ -473,19 +514,12 @@ export class Dispatcher<T> implements PoolMember, Participant {
   }
 
   /** Returns whether a handler has failed by its cancellation, and has not returned within the grace period. */
-  #isHung({ claim: { cancellation } }: Job, now: number): boolean {
-    const grace = 1000 * Math.min(CANCEL_GRACE, this.#claims.visibilityTimeout);
-    return cancellation.failure !== undefined && cancellation.cancelledAt <= now - grace;
+  #isHung(job: Job, now: number): boolean {
+    return job.claim.cancellation.failure !== undefined && this.#hasOutlastedGrace(job, now);
   }
 
-  /**
-   * Fails the message of a hung handler. An ordered message stays claimed, so that its key does not run in two places. After
-   * `drain_timeout` every such message does, because another worker would start it while this process is still working on it.
-   */
-  #abandon(job: Job): void {
-    if (job.isAbandoned || job.group.key !== undefined || this.#hasDrainTimedOut) return;
-    job.isAbandoned = true;
-    void this.#processor.fail(job.claim, job.claim.cancellation.reason);
+  #hasOutlastedGrace({ claim }: Job, now: number): boolean {
+    return claim.cancellation.cancelledAt <= now - 1000 * Math.min(CANCEL_GRACE, this.#claims.visibilityTimeout);
   }
 
   /** Waits for the running handlers, and cancels those that exceed `drain_timeout`. */
@@ -512,7 +546,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
       if ((this.options.drain_timeout ?? Infinity) === Infinity) await this.#changed.until(() => this.#hasEnded || !this.#claims.hasFinishedWork);
       this.#claims.abort();
     });
-    await this.#changed.until(() => [...this.#jobs].every((job) => !job.hasReturned));
+    await this.#changed.until(() => this.#failed.size === 0 && [...this.#jobs].every((job) => !job.hasReturned));
     await this.#claims.close();
     finished.abort();
   }
@@ -525,7 +559,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
 
   /** Waits until `isMet` returns true, `seconds` have passed, or the consumer stops. */
   #waitFor(isMet: () => boolean, seconds?: number): Promise<void> {
-    return this.#changed.until(() => this.#isStopping || isMet(), seconds);
+    return this.#changed.until(() => this.isStopping || isMet(), seconds);
   }
 
   #capacity(now: number): number {

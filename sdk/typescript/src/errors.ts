@@ -58,6 +58,9 @@ export class JobCancelledError extends ConflictError {}
 /** The queue cannot tell how the job has ended: the ID is not one of its own, the job has expired or was removed, or its lookup time has passed. */
 export class JobUnknownError extends NotFoundError {}
 
+/** `message.file()` cannot write to the temporary folder. If no job could, a consumer's `run` rejects with it. */
+export class TemporaryFolderError extends SpillwayError {}
+
 /** The job has become a dead letter. */
 export class JobFailedError extends SpillwayError {
   /** Why its last attempt has failed. */
@@ -83,6 +86,7 @@ const CLASSES: [typeof SpillwayError, RegExp][] = [
   [JobCancelledError, /^job_cancelled$/],
   [JobUnknownError, /^job_unknown$/],
   [JobFailedError, /^job_failed$/],
+  [TemporaryFolderError, /^temporary_(never_fits|crowded|unusable)$/],
 ];
 
 const classOf = (name: unknown) => CLASSES.find(([, pattern]) => pattern.test(String(name)))?.[0];
@@ -93,6 +97,9 @@ export function toError(failure: Failure, status?: number, retryAfter?: number):
 }
 
 export const jobCancelled = (id: string): SpillwayError => toError({ code: "job_cancelled", message: `job ${id} was cancelled`, details: { id } });
+
+export const stillRunning = (id: string): SpillwayError =>
+  toError({ code: "still_running", message: `message ${id} cannot start, because the handler of its last delivery has not returned`, details: { id } });
 
 export const isRetryable = (error: unknown): error is SpillwayError => error instanceof SpillwayError && error.retryable;
 

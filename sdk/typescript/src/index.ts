@@ -17,6 +17,7 @@ export {
   JobUnknownError,
   NotFoundError,
   SpillwayError,
+  TemporaryFolderError,
   ThrottledError,
   TooLargeError,
   UnavailableError,
@@ -43,7 +44,7 @@ export { type Credentials, type Signer, sigV4, type SigV4Options } from "./sigv4
 export { type Body, type Digest, digest, type FileBody, openFile } from "./sources.js";
 export { useOpenTelemetry } from "./telemetry.js";
 export type { TriggerOptions } from "./trigger.js";
-export type { BatchResponse } from "./trigger-batch.js";
+export type { BatchResponse } from "./trigger-response.js";
 export type { PresignedUpload, UploadOptions, UploadRequest } from "./upload.js";
 export type { WaitOptions } from "./waiter.js";
 export { type WebhookContext, WebhookHandler, type WebhookOptions } from "./webhook.js";

@@ -14,14 +14,16 @@ const METERED_ROUND_INTERVAL = 5000;
 /** In seconds. It is short, because a release waits for its job's progress. */
 const REQUEST_TIMEOUT = 3;
 /** This many values fit into a request to Lambda. */
-const MAX_VALUES = 1000;
+export const MAX_VALUES = 1000;
 const MAX_RECEIPTS = 10_000;
 
 /** The fields of a claim that the watch uses. */
 type Watched = { entry: { id: string; receipt: string }; cancellation: Cancellation; features: Features };
 
 /** `unsent` is the latest progress as JSON. A job has one value in flight at a time, so that an older one cannot overwrite a newer. */
-type State = { heldSince: number; unsent?: string; sending?: Promise<unknown> };
+export type Progress = { unsent?: string; sending?: Promise<unknown> };
+
+type State = Progress & { heldSince: number; isConcluded?: boolean };
 
 type ExtendOptions = { signal?: AbortSignal; timeout: number };
 
@@ -43,12 +45,13 @@ export class JobWatch {
   #check?: AbortController;
   #isFailing = false;
 
-  constructor(readonly subscription: Subscription) {}
+  /** Without `canSend`, it only keeps the latest values. */
+  constructor(readonly subscription: Subscription, readonly canSend = true) {}
 
   add(claim: Watched): void {
     if (!claim.features.jobs) return;
     this.#jobs.set(claim, { heldSince: performance.now() });
-    this.#pollsCancels = claim.features.cancelPoll;
+    this.#pollsCancels = claim.features.cancelPoll && this.canSend;
     this.#scheduleCheck();
   }
 
@@ -60,15 +63,21 @@ export class JobWatch {
     this.#check?.abort();
   }
 
-  /**
-   * Stops watching claims, and makes one attempt to send their unsent progress, unless `isKept` is false. It returns a promise only if
-   * there is a request to wait for.
-   */
-  finish(claims: Watched[], isKept = true): Promise<void> | undefined {
-    const pending = this.#statesOf(claims).filter(([, { unsent, sending }]) => (isKept && unsent) || sending);
+  /** Stops watching claims, and makes one attempt to send their unsent progress. It returns a promise only if there is a request to wait for. */
+  finish(claims: Watched[]): Promise<void> | undefined {
+    const pending = this.#statesOf(claims).filter(([, { unsent, sending }]) => unsent || sending);
     for (const claim of claims) this.remove(claim);
     if (pending.length === 0) return undefined;
-    return Promise.all(pending.map(([, { sending }]) => sending)).then(() => (isKept ? this.#sendProgress(pending) : undefined));
+    for (const [, state] of pending) state.isConcluded = false;
+    return Promise.all(pending.map(([, { sending }]) => sending)).then(() => this.#sendProgress(pending));
+  }
+
+  /** Leaves the progress that is not stored yet to a claim's ack, which must wait for `sending` before it reads `unsent`. */
+  conclude(claim: Watched): Progress | undefined {
+    const state = this.#jobs.get(claim);
+    if (!state?.unsent && !state?.sending) return undefined;
+    state.isConcluded = true;
+    return state;
   }
 
   /** Replaces the unsent progress of a claim. */
@@ -76,12 +85,12 @@ export class JobWatch {
     const state = this.#jobs.get(claim);
     if (!state || claim.cancellation.isJobCancelled) return;
     state.unsent = progress;
-    this.#schedule(performance.now());
+    if (this.canSend) this.#schedule(performance.now());
   }
 
   /** Makes one attempt to extend claims. The request carries their unsent progress, and its response may cancel them. */
   extend(claims: Watched[], fields: Json, options: ExtendOptions): Promise<Results> {
-    return this.#send(claims, this.#statesOf(claims).filter(canSend).slice(0, MAX_VALUES), fields, options);
+    return this.#send(claims, this.#statesOf(claims).filter(isDue).slice(0, MAX_VALUES), fields, options);
   }
 
   /** Checks all jobs now, outside the rounds. */
@@ -110,8 +119,8 @@ export class JobWatch {
     this.#round = undefined;
     const now = Math.max(performance.now(), dueAt); // a timer may fire slightly early
     const jobs = [...this.#jobs];
-    const reporting = jobs.filter(canSend);
-    const others = jobs.filter((job) => !canSend(job) && !job[0].cancellation.isJobCancelled);
+    const reporting = jobs.filter(isDue);
+    const others = jobs.filter((job) => !isDue(job) && !job[0].cancellation.isJobCancelled);
     const isCheckDue = this.#pollsCancels && jobs.some(([, { heldSince }]) => now >= heldSince + ROUND_INTERVAL);
     if (reporting.length > 0 || isCheckDue) this.#lastRoundAt = now;
     void this.#sendProgress(reporting);
@@ -120,7 +129,7 @@ export class JobWatch {
   }
 
   async #sendProgress(jobs: [Watched, State][]): Promise<void> {
-    const requests = Array.from(batches(jobs.filter(canSend), MAX_VALUES), (batch) =>
+    const requests = Array.from(batches(jobs.filter(isDue), MAX_VALUES), (batch) =>
       this.#reportOutage(this.#send(batch.map(([claim]) => claim), batch, {}, { timeout: REQUEST_TIMEOUT })),
     );
     await Promise.all(requests);
@@ -174,4 +183,4 @@ export class JobWatch {
   }
 }
 
-const canSend = ([, { unsent, sending }]: [Watched, State]): boolean => unsent !== undefined && !sending;
+const isDue = ([, { unsent, sending, isConcluded }]: [Watched, State]): boolean => unsent !== undefined && !sending && !isConcluded;

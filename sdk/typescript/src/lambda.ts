@@ -2,8 +2,9 @@
 import { startJob } from "./async-job.js";
 import { toError } from "./errors.js";
 import { type Cutoff, Target, TRIGGER_OPTIONS, type TriggerOptions } from "./trigger.js";
-import { type BatchResponse, handleBatch } from "./trigger-batch.js";
+import { handleBatch } from "./trigger-batch.js";
 import { parseEvent } from "./trigger-event.js";
+import type { BatchResponse } from "./trigger-response.js";
 import { MAX_TIMER } from "./waiting.js";
 
 // The bounds of the seconds before a function's deadline at which its handler is cancelled.

@@ -1,10 +1,11 @@
 // Received messages.
 import { Cancellation } from "./cancellation.js";
 import { downloadChunks, downloadTo } from "./download.js";
-import { type Failure, toError } from "./errors.js";
+import { type Failure, TemporaryFolderError, toError } from "./errors.js";
 import { contentTypeOf } from "./outgoing.js";
 import { type Bytes, type Fill, platform, requireFiles, type Strings, type TemporaryFile } from "./platform.js";
 import { encodeProgress, lastProgress } from "./progress.js";
+import type { Stop } from "./stop.js";
 import { noUrl, type Origin, type Reference, StoredBody, validateFormat } from "./stored-body.js";
 import { STRING, validate } from "./validate.js";
 
@@ -40,6 +41,10 @@ export interface Message<T = unknown> {
    * If a consumer's handler has never read it, a normal return is acknowledged even after a lost claim.
    */
   readonly signal: AbortSignal;
+  /** Whether the worker has begun to stop. A handler may finish as usual, or throw to give its job back without using up an attempt. */
+  readonly stopping: boolean;
+  /** Aborts when `stopping` becomes true. Unlike `signal`, it does not fail the attempt. */
+  readonly stopSignal: AbortSignal;
   /** Parses the body as JSON. It does not validate the value against `T`. */
   json(): T;
   /** Decodes the body as UTF-8. */
@@ -53,7 +58,10 @@ export interface Message<T = unknown> {
   bytes(): Promise<Bytes>;
   /** Returns the body as a stream. With `download: false`, a body of any size is read in constant memory. */
   stream(): ReadableStream<Uint8Array>;
-  /** Returns the path of a temporary file with the body, which is removed when the handler ends. Only in Node.js. */
+  /**
+   * Returns the path of a temporary file with the body, which is removed when the handler ends. Only in Node.js.
+   * If it throws a TemporaryFolderError and the handler then fails, that uses up an attempt only if the body can never fit.
+   */
   file(): Promise<string>;
   /** Writes the body to a file. The file appears, or is replaced, only when the whole body has been verified. Only in Node.js. */
   save(path: string): Promise<void>;
@@ -87,13 +95,15 @@ function toKeyText(key: Uint8Array): string {
 /** Receives a handler's progress as JSON. */
 export type OnProgress = (progress: string) => void;
 
+/** What connects a message with the worker that handles it. */
+type Worker = { onProgress?: OnProgress; stop?: Stop };
+
 // A message is a plain object whose enumerable properties are all data, so that it can be logged or posted to a thread.
 const CONTEXT = Symbol("context");
-type Context = {
+type Context = Worker & {
   /** It is absent in a message from `makeMessage`. */
   origin?: Origin;
   cancellation: Cancellation;
-  onProgress?: OnProgress;
   /** The ID and the size as they were received, since middleware may assign to the message. */
   id: string;
   size: number;
@@ -101,6 +111,10 @@ type Context = {
   stored?: StoredBody;
   isInMemory: boolean;
   temporary?: { file: Promise<TemporaryFile>; download: AbortController };
+  /** Why the latest call of `file` has failed, if the folder was the cause. */
+  temporaryFailure?: TemporaryFolderError;
+  /** Each message has its own signal, so that the listeners that a handler leaves do not accumulate. */
+  stopListener?: { signal: AbortSignal; abort: () => void };
   isHandled?: boolean;
 };
 type Internal = Message & { [CONTEXT]: Context };
@@ -133,6 +147,16 @@ const MEMBERS = Object.entries<PropertyDescriptor & ThisType<Internal>>({
       return cancellation.signal;
     },
   },
+  stopping: {
+    get() {
+      return this[CONTEXT].stop?.hasBegun ?? false;
+    },
+  },
+  stopSignal: {
+    get() {
+      return (this[CONTEXT].stopListener ??= listenForStop(this[CONTEXT])).signal;
+    },
+  },
   json: { value: json },
   text: { value: text },
   progress: { value: progress },
@@ -153,6 +177,14 @@ const NOT_DOWNLOADED: PropertyDescriptor & ThisType<Internal> = {
     Object.defineProperty(this, "body", { value, enumerable: true, writable: true });
   },
 };
+
+function listenForStop({ stop, isHandled }: Context): NonNullable<Context["stopListener"]> {
+  const controller = new AbortController();
+  const abort = (): void => controller.abort(toError({ code: "stopping", message: "the worker is stopping" }));
+  if (stop?.hasBegun) abort();
+  else if (!isHandled) stop?.signal.addEventListener("abort", abort);
+  return { signal: controller.signal, abort };
+}
 
 function json(this: Internal): unknown {
   return JSON.parse(text.call(this));
@@ -209,8 +241,12 @@ async function file(this: Internal): Promise<string> {
       const download = new AbortController();
       signal.throwIfAborted();
       signal.addEventListener("abort", () => download.abort(signal.reason));
-      context.temporary = { file: files.saveTemporary(fillWithBody(this, download.signal)), download };
-      context.temporary.file.catch(() => (context.temporary = undefined)); // a later call tries again
+      context.temporary = { file: files.saveTemporary(this.size, fillWithBody(this, download.signal)), download };
+      context.temporaryFailure = undefined;
+      context.temporary.file.catch((error: unknown) => {
+        context.temporary = undefined; // a later call tries again
+        if (error instanceof TemporaryFolderError) context.temporaryFailure = error;
+      });
     }
     return (await context.temporary.file).path;
   });
@@ -233,19 +269,23 @@ function fillWithBody(message: Internal, signal: AbortSignal): Fill {
   return async (sink) => (isInMemory ? sink(message.body, 0) : downloadTo(stored!, sink, signal));
 }
 
+/** Returns why a message has got no temporary file, whatever its handler has made of that error. */
+export const temporaryFailureOf = (message?: Message): TemporaryFolderError | undefined => (message as Partial<Internal>)?.[CONTEXT]?.temporaryFailure;
+
 /** Records that a message's handler has ended. If the message has a temporary file, it returns a promise for its removal. */
 export function endHandling(message: Message): Promise<void> | undefined {
   const context = (message as Partial<Internal>)[CONTEXT]; // a test may pass its own object to `runHandler`
   if (!context) return undefined;
   context.isHandled = context.origin !== undefined; // a test may pass one message to several handlers
-  const { temporary } = context;
+  const { temporary, stop, stopListener } = context;
+  if (stopListener && context.isHandled) stop?.signal.removeEventListener("abort", stopListener.abort);
   context.temporary = undefined;
   temporary?.download.abort(new Error("the handler has ended"));
   return temporary?.file.then(({ remove }) => remove(), () => {});
 }
 
 /** Returns the message of an entry, without downloading a body that comes by reference. */
-export function toMessage<T>(origin: Origin | undefined, entry: Entry, cancellation = new Cancellation(), onProgress?: OnProgress): Message<T> {
+export function toMessage<T>(origin: Origin | undefined, entry: Entry, cancellation = new Cancellation(), { onProgress, stop }: Worker = {}): Message<T> {
   const { id, headers = {}, dedup_id, attempt = 0, error } = entry;
   if (error) throw toError(error);
   const reference = entry.reference?.length ? entry.reference : undefined;
@@ -253,7 +293,7 @@ export function toMessage<T>(origin: Origin | undefined, entry: Entry, cancellat
   const [key, body] = [toBytes(entry.key, entry.key_base64), toBytes(entry.body, entry.body_base64)];
   const message = { id, key, body, headers, dedup_id, attempt, created_at: new Date(entry.created_at) } as Message<T>;
   const stored = reference && origin && new StoredBody(origin, id, reference.length, reference);
-  const context: Context = { origin, cancellation, onProgress, id, size: stored?.size ?? body.length, stored, isInMemory: !stored };
+  const context: Context = { origin, cancellation, onProgress, stop, id, size: stored?.size ?? body.length, stored, isInMemory: !stored };
   Object.defineProperty(message, CONTEXT, { value: context });
   for (const [name, member] of MEMBERS) Object.defineProperty(message, name, member); // faster than defineProperties
   if (reference) Object.defineProperty(message, "body", NOT_DOWNLOADED);

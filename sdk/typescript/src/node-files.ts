@@ -1,10 +1,12 @@
 // Reading bodies from files, and writing them to files, in Node.js.
 import { randomBytes } from "node:crypto";
-import { rmSync, type Stats } from "node:fs";
+import { rmSync, statfsSync, type Stats } from "node:fs";
 import { type FileHandle, open, rename, rm, stat } from "node:fs/promises";
+import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { createFolder } from "./node-temporary.js";
 import { type Files, type Fill, type OpenedFile, platform, type TemporaryFile } from "./platform.js";
+import { judgeSpace, temporaryError } from "./temporary-space.js";
 
 const READ_BYTES = 512 << 10;
 const MAX_FREE_BUFFERS = 16;
@@ -12,6 +14,8 @@ const FORCE = { force: true, recursive: true };
 
 /** Reusing buffers keeps the memory of a large upload from growing between garbage collections. */
 const freeBuffers: Buffer[] = [];
+/** What the temporary bodies of this process occupy, including the writes in progress. */
+let temporaryBytes = 0;
 
 export const nodeFiles: Files = { open: openForReading, save, saveTemporary };
 
@@ -53,16 +57,60 @@ async function save(path: string, fill: Fill): Promise<void> {
   }
 }
 
-async function saveTemporary(fill: Fill): Promise<TemporaryFile> {
-  const { folder, close } = await createFolder();
-  const remove = removeLater(folder);
-  const file = { path: join(folder, "body"), remove: () => remove().finally(close) };
+async function saveTemporary(size: number, fill: Fill): Promise<TemporaryFile> {
+  let written = 0;
+  let remove: TemporaryFile["remove"] | undefined;
+  let isSourceFailure = false;
+  let writeFailure: unknown;
+  const fillCounting: Fill = async (sink) => {
+    try {
+      await fill(async (chunk, position) => {
+        const added = Math.min(chunk.length, size - written); // a download may repeat a range
+        written += added;
+        temporaryBytes += added;
+        try {
+          await sink(chunk, position);
+        } catch (error) {
+          throw (writeFailure ??= error);
+        }
+      });
+    } catch (error) {
+      isSourceFailure = !writeFailure;
+      throw writeFailure ?? error;
+    }
+  };
   try {
-    await write(file.path, fill);
-    return file;
+    const { folder, close } = await createFolder();
+    const removeFolder = removeLater(folder);
+    remove = () =>
+      removeFolder().finally(() => {
+        temporaryBytes -= written;
+        close();
+      });
+    const path = join(folder, "body");
+    await write(path, fillCounting);
+    return { path, remove };
   } catch (error) {
-    await file.remove();
-    throw error;
+    await remove?.().catch(() => {}); // the first error says more
+    throw isSourceFailure ? error : diagnose(error as NodeJS.ErrnoException, size);
+  }
+}
+
+function diagnose(cause: NodeJS.ErrnoException, size: number): Error {
+  const folder = `the temporary folder ${tmpdir()}`;
+  const space = cause.code === "ENOSPC" ? measureSpace() : undefined;
+  if (!space) return temporaryError(cause.code === "EFBIG" ? "never_fits" : "unusable", size, `${folder} (${cause.message})`, cause);
+  const verdict = judgeSpace({ size, own: temporaryBytes, ...space });
+  return temporaryError(verdict, size, `${folder} (ENOSPC: ${space.free} of ${space.capacity} bytes are free)`, cause);
+}
+
+/** It is synchronous, so that no other body grows between this and the reading of `temporaryBytes`. */
+function measureSpace(): { capacity: number; free: number } | undefined {
+  try {
+    const { bsize, blocks, bavail } = statfsSync(tmpdir());
+    return { capacity: bsize * blocks, free: bsize * bavail };
+  } catch {
+    return undefined;
   }
 }
 

@@ -6,6 +6,7 @@ import { createRequire } from "node:module";
 import { hostname } from "node:os";
 import zlib from "node:zlib";
 import { nodeFiles } from "./node-files.js";
+import { keepClaims } from "./node-keeper.js";
 import { nodeTransport } from "./node-transport.js";
 import { platform, type Strings } from "./platform.js";
 import { randomId } from "./random.js";
@@ -26,6 +27,7 @@ export function useNodePlatform(entryPoint: string): void {
   let name: string | undefined;
   platform.processName = () => (name ??= processName());
   platform.onExit = onExit;
+  platform.keepClaims = keepClaims;
   platform.handling = new AsyncLocalStorage<Strings>();
   platform.cancellation = new AsyncLocalStorage<object>();
   platform.loadOpenTelemetry = () => {

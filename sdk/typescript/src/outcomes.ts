@@ -1,5 +1,5 @@
 // What the error of a handler means for its message.
-import { describeError, SpillwayError } from "./errors.js";
+import { describeError } from "./errors.js";
 import { platform } from "./platform.js";
 import type { SubscriptionSettings } from "./schemas.js";
 import { maskSecrets } from "./secrets.js";
@@ -31,8 +31,15 @@ export class Postpone extends Error {
 /** A handler throws this to move the message to the dead-letter topic immediately. Without such a topic, it is retried. */
 export class DeadLetter extends Error {}
 
-/** The reason with which a webhook cancels its handlers when it stops. It is not a failure of their messages. */
+/** A stop has cancelled the handler after its `drain_timeout`. That is not a failure of the message. */
 export class StoppedError extends Error {}
+
+/** A trouble of the worker, which says nothing about the message. That returns after `delay` seconds without using up an attempt. */
+export class GiveBack extends Error {
+  constructor(cause: unknown, readonly delay: number) {
+    super("the message is given back", { cause });
+  }
+}
 
 export type Backoff = Pick<SubscriptionSettings, "backoff" | "backoff_jitter">;
 
@@ -48,10 +55,9 @@ export interface Decision {
 
 export const isDecision = (error: unknown): error is Retry | DeadLetter => error instanceof Retry || error instanceof DeadLetter;
 
-/** Returns whether the error of a handler sends its message to the dead-letter topic. A stop or a postponement uses up no attempt. */
-export function becomesDeadLetter(error: unknown, isLastAttempt = false): boolean {
-  const isStop = error instanceof StoppedError || (error instanceof SpillwayError && error.code === "drain_timeout");
-  return error instanceof DeadLetter || (isLastAttempt && !isStop && !(error instanceof Postpone));
+/** Returns whether the error of a handler sends its message to the dead-letter topic. A postponement uses up no attempt. */
+export function becomesDeadLetter(error: unknown, isLastCountedAttempt = false): boolean {
+  return error instanceof DeadLetter || (isLastCountedAttempt && !(error instanceof Postpone));
 }
 
 /** Decides what happens to a message whose handler has thrown. Without the subscription's `settings`, there is no default backoff. */

@@ -1,5 +1,6 @@
 // What differs between runtimes. The defaults use only web APIs; node-platform.ts replaces them.
 import { md5 } from "@noble/hashes/legacy.js"; // version 2 is faster, but only an ES module, which Jest cannot load
+import type { ClaimKeeper, KeeperOptions } from "./claim-keeper.js";
 import { crc32c } from "./crc32c.js";
 import { canPutWithProgress, putWithProgress } from "./xhr.js";
 
@@ -59,7 +60,8 @@ export interface Files {
   open(path: string): Promise<OpenedFile>;
   /** Writes a file that gets its name only once it is complete. */
   save(path: string, fill: Fill): Promise<void>;
-  saveTemporary(fill: Fill): Promise<TemporaryFile>;
+  /** It throws a TemporaryFolderError unless `fill` is what fails. */
+  saveTemporary(size: number, fill: Fill): Promise<TemporaryFile>;
 }
 
 export interface Transport {
@@ -89,6 +91,7 @@ interface Platform extends Transport {
   processName?(): string;
   /** Calls `listener` if the process exits, and returns a function that removes the listener. */
   onExit?(listener: () => void): () => void;
+  keepClaims?(options: KeeperOptions): ClaimKeeper | undefined;
   /** Returns the module `@opentelemetry/api`, if it is installed. */
   loadOpenTelemetry?(): unknown;
   /** Holds the trace headers of the message that is being handled. */

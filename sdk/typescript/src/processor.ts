@@ -1,21 +1,25 @@
 // One attempt to handle a message, and the release of the message if the attempt fails.
-import type { Claim, Claims, Stored } from "./claims.js";
+import type { Claim, Claims, ReleaseFields, Stored } from "./claims.js";
 import type { ConsumerOptions } from "./consumer-options.js";
 import { ClaimLostError, InvalidArgumentError, isRetryable, JobCancelledError, type SpillwayError, toError } from "./errors.js";
-import { type Message, type OnProgress, toMessage } from "./messages.js";
+import { type Message, type OnProgress, temporaryFailureOf, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, runHandlerChain } from "./middleware.js";
-import { type Backoff, becomesDeadLetter, DeadLetter, decide, isDecision } from "./outcomes.js";
+import { type Backoff, becomesDeadLetter, DeadLetter, decide, GiveBack, isDecision, Postpone, REASON_INTERRUPTED, StoppedError } from "./outcomes.js";
 import type { Strings } from "./platform.js";
 import { callHook, type FailedAttempt, logFailure } from "./report.js";
 import type { Result } from "./result.js";
 import { stackTraceOf } from "./stack-trace.js";
+import type { Stop } from "./stop.js";
 import type { Subscription } from "./subscription.js";
+import { Crowding } from "./temporary-space.js";
 import { traceProcess, traceResult } from "./tracing.js";
 
+// The seconds after which a message returns if the object store, or the temporary folder, could not take its body.
 const DOWNLOAD_RETRY_DELAY = 1;
+const TEMPORARY_RETRY_DELAY = 5;
 
-/** The object store has failed to return a body, for a reason that says nothing about the message. */
-class DownloadUnavailableError extends Error {}
+/** All handlers of a process share the temporary folder. */
+const crowding = new Crowding();
 
 /** The consumer has stopped while the upload of a result was waiting for the result topic. */
 class UploadStoppedError extends Error {}
@@ -23,18 +27,24 @@ class UploadStoppedError extends Error {}
 /** The handler has not run if the message was "skipped", or if its claim was "lost" while it waited. */
 export type Outcome = "handled" | "skipped" | "lost" | { error: unknown };
 
+/** How a failed message is released. `fallback` applies if the server refuses the delay or dead letter that the handler has asked for. */
+export type Release = { fields: ReleaseFields; fallback?: ReleaseFields };
+
 /** How a trigger's target deviates from a consumer. */
 export interface TargetPolicy {
   /** Returns the size above which a result is uploaded. */
   inlineBytes?(): number;
-  /** Why no request can be sent to Spillway, so that there are neither uploads nor progress. */
+  /** Why no request can be sent to Spillway, so that there are no uploads. */
   noAddress?: string;
   /** A job that was handed off gets its result elsewhere. `onIgnoredResult` is called if its handler returns a Result nevertheless. */
   isHandedOff?(): boolean;
   onIgnoredResult?(): void;
 }
 
-/** Calls a consumer's middleware and handler. `abort` receives an error that must end the consumer. */
+/** What a handler runs in. A function has no `stop`. `abort` ends a consumer with an error; a trigger's target cannot end. */
+export type Host = { stop?: Stop; abort?: (error: unknown) => void };
+
+/** Calls a consumer's middleware and handler. */
 export class Processor<T> {
   readonly #downloading = new Set<Claim>();
   #isStopping = false;
@@ -45,7 +55,7 @@ export class Processor<T> {
     readonly claims: Claims,
     readonly settings: Backoff | undefined,
     readonly options: ConsumerOptions<T>,
-    readonly abort: (error: unknown) => void,
+    readonly host: Host,
     readonly policy: TargetPolicy = {},
   ) {}
 
@@ -54,8 +64,11 @@ export class Processor<T> {
     if (!this.claims.holds(claim)) return "lost";
     if (this.#skipIfExpired(claim)) return "skipped";
     const { entry, cancellation } = claim;
+    let message: Message<T> | undefined;
+    this.claims.keeper?.add(entry.receipt);
+    crowding.running++;
     try {
-      const message = toMessage<T>(this.subscription.originOf(entry), entry, cancellation, this.#progressOf(claim));
+      message = toMessage<T>(this.subscription.originOf(entry), entry, cancellation, { onProgress: this.#progressOf(claim), stop: this.host.stop });
       message.topic = this.subscription.topic;
       message.subscription = this.subscription.name;
       message.last_attempt = entry.last_attempt ?? false;
@@ -67,10 +80,12 @@ export class Processor<T> {
       const hasRun = await this.#callHandler(claim, message);
       if (hasRun) return "handled";
       // Every message would fail the same way, so do not count a delivery.
-      this.abort(new TypeError(GENERATOR_ERROR));
+      this.host.abort?.(new TypeError(GENERATOR_ERROR));
       return "skipped";
     } catch (error) {
-      return error instanceof UploadStoppedError ? "skipped" : { error };
+      return error instanceof UploadStoppedError ? "skipped" : { error: this.#blame(claim, message, error) };
+    } finally {
+      crowding.running--;
     }
   }
 
@@ -79,47 +94,57 @@ export class Processor<T> {
     return this.claims.storeResult(claim, (error) => this.fail(claim, error));
   }
 
+  /** Returns whether a failure would count, unless a stop turns out to have begun. The caller then waits for the stop's grace. */
+  needsGrace(claim: Claim, error: unknown): boolean {
+    const isRequested = error instanceof GiveBack || error instanceof Postpone || error instanceof DeadLetter;
+    return this.host.stop?.hasBegun === false && !isRequested && !claim.cancellation.reason;
+  }
+
   /**
-   * Releases a message whose handler has thrown, and reports the attempt unless the handler has postponed the message.
-   * A cancelled job is acknowledged instead. It returns the error of a request that has failed.
+   * Reports a failed attempt and releases its message. A cancelled job is acknowledged instead.
+   * It returns the error of a request that has failed.
    */
   async fail(claim: Claim, error: unknown, hasFollowers = false): Promise<unknown> {
     if (claim.cancellation.isJobCancelled) return this.claims.holds(claim) ? this.claims.tryAck(claim) : undefined;
-    if (error instanceof DownloadUnavailableError) {
-      this.subscription.warn(error.cause);
-      return this.claims.releaseUnhandled([claim], DOWNLOAD_RETRY_DELAY); // an outage must not dead-letter a good message
-    }
-    const decision = decide(error, claim.entry.attempt, this.settings, this.options);
-    if (decision.action !== "postpone") this.reportFailure(claim, error);
+    const { fields, fallback } = this.conclude(claim, error);
     if (!this.claims.holds(claim)) return undefined;
-    const { action, reason, delay, backoff } = decision;
-    if (action === "postpone") return this.claims.postpone(claim, delay ?? 0, hasFollowers);
-    const stack_trace = (this.options.stack_traces ?? true) ? stackTraceOf(error) : undefined;
-    if (action === "dead_letter") {
-      const failure = await this.claims.tryRelease(claim, { reason, stack_trace, dead_letter: true });
-      if (!failure) return undefined;
-      if (failure instanceof ClaimLostError) return failure;
-      this.#warnAbout(claim, "dead_letter_unusable", "could not be moved to a dead-letter topic, so it is released as a failure");
-    } else if (delay !== undefined) {
-      const failure = await this.claims.tryRelease(claim, { reason, stack_trace, delay });
-      if (!(failure instanceof InvalidArgumentError)) return failure; // if the server rejects the delay, the backoff applies
+    if (error instanceof Postpone) return this.claims.postpone(claim, fields.delay ?? 0, hasFollowers);
+    const failure = await this.claims.tryRelease(claim, fields);
+    const isRefused = fields.dead_letter ? failure && !(failure instanceof ClaimLostError) : failure instanceof InvalidArgumentError;
+    if (!fallback || !isRefused) return failure;
+    if (fields.dead_letter) this.#warnAbout(claim, "dead_letter_unusable", "could not be moved to a dead-letter topic, so it is released as a failure");
+    return this.claims.tryRelease(claim, fallback);
+  }
+
+  /** Reports a failed attempt, unless it was postponed or interrupted, and returns how to release its message. */
+  conclude(claim: Claim, error: unknown): Release {
+    if (error instanceof StoppedError) return { fields: { reason: REASON_INTERRUPTED, delay: 0, count_delivery: false } };
+    if (error instanceof GiveBack) {
+      this.subscription.warn(error.cause);
+      return { fields: { delay: error.delay, count_delivery: false } };
     }
-    return this.claims.tryRelease(claim, { reason, stack_trace, delay: backoff });
+    const { action, reason, delay, backoff } = decide(error, claim.entry.attempt, this.settings, this.options);
+    if (action === "postpone") return { fields: { reason, delay, count_delivery: false } };
+    this.#reportFailure(claim, error);
+    const stack_trace = (this.options.stack_traces ?? true) ? stackTraceOf(error) : undefined;
+    const plain = this.#isExcused(claim) ? { reason, delay: 0, count_delivery: false } : { reason, stack_trace, delay: backoff };
+    if (action === "dead_letter") return { fields: { reason, stack_trace, dead_letter: true }, fallback: plain };
+    return delay === undefined ? { fields: plain } : { fields: { ...plain, delay }, fallback: plain };
   }
 
   /** Passes a failed attempt to the application's hook, or logs it. */
-  reportFailure(claim: Claim, error: unknown): void {
-    if (claim.cancellation.isJobCancelled) return;
-    const { id, attempt, last_attempt } = claim.entry;
-    const action = last_attempt || error instanceof DeadLetter ? "dead_letter" : "retry";
+  #reportFailure(claim: Claim, error: unknown): void {
+    const { id, attempt } = claim.entry;
+    const isLast = claim.entry.last_attempt && !this.#isExcused(claim);
+    const action = becomesDeadLetter(error, isLast) ? "dead_letter" : "retry";
     const failed: FailedAttempt = { topic: this.subscription.topic, subscription: this.subscription.name, id, attempt, action };
     if (this.options.on_failure) return callHook("on_failure", () => this.options.on_failure?.(error, failed));
     const isReported = error === claim.cancellation.reason; // a cancellation is reported when it happens
     if (this.options.warn) {
       if (!isReported) this.subscription.warn(error);
       // The error alone does not tell this hook what becomes of the message.
-      if (last_attempt) this.#warnAbout(claim, "dead_lettered", `failed its last attempt (${attempt}) and goes to the dead-letter topic`);
-    } else if (!isReported || last_attempt) {
+      if (isLast) this.#warnAbout(claim, "dead_lettered", `failed its last attempt (${attempt}) and goes to the dead-letter topic`);
+    } else if (!isReported || isLast) {
       logFailure(failed, isDecision(error) ? error.message : error);
     }
   }
@@ -141,17 +166,33 @@ export class Processor<T> {
       const onResult = (result: Result): Promise<void> => this.#encodeResult(claim, result, traceResult(entry.headers, span));
       hasRun = await runHandlerChain(this.options, message, { cancellation, features, warn: this.subscription.warn, startTimeout, isHandedOff, onResult });
     };
-    await traceProcess(this.subscription, entry, work, (error) => !cancellation.isJobCancelled && becomesDeadLetter(error, entry.last_attempt));
+    const isGivenBack = (): boolean => (temporaryFailureOf(message)?.details.verdict ?? "never_fits") !== "never_fits";
+    await traceProcess(this.subscription, entry, work, (error) => !isGivenBack() && this.#becomesDeadLetter(claim, error));
     return hasRun;
   }
 
+  /** Returns what an attempt fails with. A handler that has got no temporary file has probably failed for that reason, whatever it throws. */
+  #blame({ entry, cancellation }: Claim, message: Message<T> | undefined, error: unknown): unknown {
+    const failure = temporaryFailureOf(message);
+    if (!failure || cancellation.reason) return error;
+    const reviewed = crowding.review(this.subscription.nameOf(entry), failure);
+    const { verdict } = reviewed.details;
+    if (verdict === "never_fits") return reviewed === failure ? error : reviewed;
+    if (verdict === "crowded" || !this.host.abort) return new GiveBack(failure, TEMPORARY_RETRY_DELAY);
+    this.host.abort(failure);
+    return new GiveBack(failure, 0);
+  }
+
+  #isExcused({ timedOut }: Claim): boolean {
+    return Boolean(this.host.stop?.hasBegun) && !timedOut?.isBeforeStop;
+  }
+
+  #becomesDeadLetter(claim: Claim, error: unknown): boolean {
+    return !claim.cancellation.isJobCancelled && becomesDeadLetter(error, claim.entry.last_attempt && !this.#isExcused(claim));
+  }
+
   #progressOf(claim: Claim): OnProgress | undefined {
-    if (!claim.features.jobs) return undefined;
-    const { noAddress } = this.policy;
-    return (progress) => {
-      if (noAddress) throw toError({ code: "no_endpoint", message: `progress cannot be reported, because ${noAddress}` });
-      this.claims.watch.report(claim, progress);
-    };
+    return claim.features.jobs ? (progress) => this.claims.watch.report(claim, progress) : undefined;
   }
 
   async #encodeResult(claim: Claim, result: Result, trace?: Strings): Promise<void> {
@@ -177,18 +218,19 @@ export class Processor<T> {
       await message.bytes();
     } catch (error) {
       if (this.#isStopping) return;
-      throw isRetryable(error) ? new DownloadUnavailableError(error.message, { cause: error }) : error;
+      throw isRetryable(error) ? new GiveBack(error, DOWNLOAD_RETRY_DELAY) : error;
     } finally {
       this.#downloading.delete(claim);
     }
   }
 
-  #startTimeout({ entry: { id }, cancellation }: Claim): ReturnType<typeof setTimeout> | undefined {
+  #startTimeout(claim: Claim): ReturnType<typeof setTimeout> | undefined {
     const { timeout } = this.options;
     if (timeout === undefined) return undefined;
     return setTimeout(() => {
-      const error = toError({ code: "handler_timeout", message: `the handler exceeded its timeout of ${timeout} s`, details: { id } });
-      cancellation.cancel(error);
+      const error = toError({ code: "handler_timeout", message: `the handler exceeded its timeout of ${timeout} s`, details: { id: claim.entry.id } });
+      claim.timedOut = { isBeforeStop: !this.host.stop?.hasBegun };
+      claim.cancellation.cancel(error);
       this.subscription.warn(error); // now, because the handler may never return
     }, 1000 * timeout);
   }

@@ -5,6 +5,8 @@ import { backoffDelay } from "./retry.js";
 
 /** A request, or the response to a trigger, must fit into Lambda's limit. */
 export const REQUEST_BYTES = 4 << 20;
+/** An upper bound of what a job's progress adds to a request. */
+const PROGRESS_BYTES = 1280;
 const MAX_RESULTS = 10_000;
 const MAX_UPLOADED_RESULTS = 100;
 // A consumer claims no messages while this many results, or this many bytes, are not yet stored.
@@ -13,7 +15,7 @@ const MAX_UNSENT_BYTES = 16 << 20;
 const LOST_CODES = ["claim_lost", "result_unconfirmed", "message_not_found", "segment_not_found", "subscription_not_found", "topic_not_found"];
 
 /** The fields of a claim that its ack depends on. */
-type WithResult = { result?: EncodedResult; isLate?: boolean };
+type WithResult = { result?: EncodedResult; isLate?: boolean; progress?: object };
 
 type Unsent<Claim> = { claim: Claim; size: number; finish: (error: unknown) => void };
 
@@ -56,7 +58,7 @@ export class ResultAcks<Claim extends WithResult> {
   /** Queues an ack until `flush`, and returns its error, if any, once it is not attempted again. */
   add(claim: Claim): Promise<unknown> {
     return new Promise((finish) => {
-      const { size } = claim.result!;
+      const size = claim.result!.size + (claim.progress ? PROGRESS_BYTES : 0);
       this.#enqueue({ claim, size, finish });
       if (claim.isLate) this.#late.add(claim);
       this.#count++;

@@ -1,4 +1,5 @@
 // AWS Signature Version 4, for a deployment behind API Gateway or a function URL. It uses only web APIs.
+import type { SigningKey } from "./claim-keeper.js";
 import { type Strings, variable } from "./platform.js";
 import { rejectUnknown } from "./validate.js";
 
@@ -42,11 +43,14 @@ export function detect(url: string): { service?: Service; region?: string } {
   return isEmulatedFunction ? { service: "lambda" } : {};
 }
 
+/** The key that each signer of `sigV4` has last used. */
+export const lastKeys = new WeakMap<Signer, SigningKey>();
+
 /** Returns a signer for the option `iam` of a Client. */
 export function sigV4(options: SigV4Options = {}): Signer {
   rejectUnknown("sigV4", options, ["credentials", "region", "service"]);
   const getCredentials = options.credentials ? cached(options.credentials) : environmentCredentials;
-  return async (method, url, headers, body = "", now = new Date()) => {
+  const sign: Signer = async (method, url, headers, body = "", now = new Date()) => {
     const shown = detect(url);
     const region = shown.region || options.region || variable("AWS_REGION") || variable("AWS_DEFAULT_REGION");
     if (!region) throw new TypeError("the address does not show an AWS region: set AWS_REGION, or pass sigV4({ region })");
@@ -55,11 +59,14 @@ export function sigV4(options: SigV4Options = {}): Signer {
     const { AwsV4Signer } = await import(/* webpackMode: "eager" */ "aws4fetch");
     const service = shown.service ?? options.service ?? "execute-api";
     const datetime = now.toISOString().replace(/[-:]|\.\d+/g, "");
-    const signer = new AwsV4Signer({ method, url, headers, body, accessKeyId, secretAccessKey, sessionToken, service, region, datetime });
+    const key = { accessKeyId, secretAccessKey, sessionToken, service, region };
+    lastKeys.set(sign, key);
+    const signer = new AwsV4Signer({ method, url, headers, body, ...key, datetime });
     const signed: Strings = { "x-amz-date": datetime, authorization: await signer.authHeader() };
     if (sessionToken) signed["x-amz-security-token"] = sessionToken;
     return signed;
   };
+  return sign;
 }
 
 function environmentCredentials(): Credentials {

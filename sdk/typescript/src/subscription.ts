@@ -1,10 +1,11 @@
 // The requests that a consumer sends to its subscription.
+import type { ClaimKeeper } from "./claim-keeper.js";
 import { type Client, connection, route, subscriptionRoute, uploader } from "./client.js";
 import type { Connection, Reply, RequestOptions } from "./connection.js";
 import { asConsumerError, isRetryable, type Results, unexpectedResponse } from "./errors.js";
 import { SETTINGS_MEDIA_TYPE } from "./http.js";
 import type { Entry } from "./messages.js";
-import { type Json, sleep } from "./platform.js";
+import { type Json, platform, sleep } from "./platform.js";
 import { type EncodedResult, encodeResult, type EncodeOptions, type Result } from "./result.js";
 import { retry } from "./retry.js";
 import type { SubscriptionSettings, SubscriptionStatus } from "./schemas.js";
@@ -38,9 +39,21 @@ export class Subscription {
     return { connection: this.connection, topicPath: this.#topicPath, claim: { subscriptionPath: this.#path, receipt } };
   }
 
+  /** Identifies a message among those of all subscriptions. */
+  nameOf({ id }: ClaimedEntry): string {
+    return `${this.#path}/${id}`;
+  }
+
   /** Encodes the result of a claimed message, and uploads it if it is large. */
   encodeResult({ receipt }: ClaimedEntry, result: Result, options: EncodeOptions): Promise<EncodedResult> {
     return encodeResult(result, { uploader: this.client[uploader], subscriptionPath: this.#path, receipt }, options);
+  }
+
+  /** Starts a keeper, unless the application has its own `fetch`, which another thread could only bypass. */
+  startKeeper(visibilityTimeout: number, limit = Infinity): ClaimKeeper | undefined {
+    const { ca, fetch } = this.connection.transport;
+    if (fetch) return undefined;
+    return platform.keepClaims?.({ path: `${this.#path}/extend`, visibilityTimeout, limit, routes: () => this.connection.routes(), ca, warn: this.warn });
   }
 
   /** Reads the settings at the start. Unlike later requests, it fails for a wrong address or wrong credentials. */

@@ -3,13 +3,14 @@ import { Cancellation } from "./cancellation.js";
 import { OPTIONS } from "./consumer-options.js";
 import { jobCancelled } from "./errors.js";
 import { encodeJson } from "./json.js";
-import { type Message, toMessage } from "./messages.js";
+import { type Message, temporaryFailureOf, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, type Middleware, runHandlerChain } from "./middleware.js";
 import { decide } from "./outcomes.js";
 import { validateOptions } from "./outgoing.js";
 import { platform, type Strings } from "./platform.js";
 import { encodeProgress, PROGRESS_HEADER } from "./progress.js";
 import type { Result } from "./result.js";
+import { Stop } from "./stop.js";
 import { ANY, NUMBER, optional, type Rule, STRING, typeTag } from "./validate.js";
 
 /** The fields of a message. All are optional. */
@@ -93,7 +94,7 @@ const RUN_OPTIONS: Record<keyof RunOptions, Rule> = {
   default_backoff: BOOLEAN,
 };
 
-const attempts = new WeakMap<Message, { cancellation: Cancellation; progress: unknown[] }>();
+const attempts = new WeakMap<Message, { cancellation: Cancellation; progress: unknown[]; stop: Stop }>();
 
 /** Returns a message as a consumer would pass it to a handler. */
 export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message<T> {
@@ -108,11 +109,12 @@ export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message
   const checkpoint = fields.last_progress !== undefined && { [PROGRESS_HEADER]: encodeProgress(fields.last_progress) };
   const progress: unknown[] = [];
   const entry = { id, headers: { ...headers, ...checkpoint }, dedup_id, attempt, ...encoded };
-  const message = toMessage<T>(undefined, entry, cancellation, (value) => progress.push(JSON.parse(value)));
+  const stop = new Stop();
+  const message = toMessage<T>(undefined, entry, cancellation, { onProgress: (value) => progress.push(JSON.parse(value)), stop });
   message.topic = fields.topic ?? "test";
   message.subscription = fields.subscription ?? "test";
   message.last_attempt = fields.last_attempt ?? false;
-  attempts.set(message, { cancellation, progress });
+  attempts.set(message, { cancellation, progress, stop });
   return message;
 }
 
@@ -123,7 +125,17 @@ export function cancelJob(message: Message): void {
   attempt.cancellation.cancelJob(jobCancelled(message.id));
 }
 
-/** Passes a message to a handler once, and returns what a consumer would do with it. It rejects if the handler is a generator. */
+/** Begins the stop of the worker that handles a message from `makeMessage`. A failure then uses up no attempt. */
+export function stopWorker(message: Message): void {
+  const attempt = attempts.get(message);
+  if (!attempt) throw new TypeError("stopWorker needs a message from makeMessage");
+  attempt.stop.begin();
+}
+
+/**
+ * Passes a message to a handler once, and returns what a consumer would do with it.
+ * It rejects as a consumer's `run` does if the handler is a generator, or fails because the temporary folder is unusable.
+ */
 export async function runHandler<T>(handler: (message: Message<T>) => unknown, message: Message<T>, options: RunOptions<T> = {}): Promise<Outcome> {
   if (typeof handler !== "function") throw new TypeError("the handler must be a function");
   validateOptions("runHandler", options, RUN_OPTIONS);
@@ -146,7 +158,9 @@ async function runAttempt<T>(handler: (message: Message<T>) => unknown, message:
     const hasRun = await runHandlerChain({ handler, middleware: options.middleware }, message, attempt);
     if (hasRun) return ack;
   } catch (error) {
-    return outcomeOf(error, message.attempt, isLastAttempt, options);
+    const temporary = temporaryFailureOf(message);
+    if (temporary && temporary.details.verdict !== "never_fits") throw temporary;
+    return outcomeOf(error, message, isLastAttempt, options);
   } finally {
     Reflect.set(message, "last_attempt", given); // a test may run the message again with other options
   }
@@ -154,13 +168,14 @@ async function runAttempt<T>(handler: (message: Message<T>) => unknown, message:
 }
 
 /** Takes the consumer's decision, and applies the subscription's settings to it as the server does. */
-function outcomeOf<T>(error: unknown, attempt: number, isLastAttempt: boolean, options: RunOptions<T>): Outcome {
+function outcomeOf<T>(error: unknown, { attempt, stopping }: Message<T>, isLastAttempt: boolean, options: RunOptions<T>): Outcome {
   const steps = options.backoff ?? [];
   const { action, reason, delay, backoff } = decide(error, attempt, { backoff: steps }, options);
   if (action === "postpone") return { action, delay, error };
-  if ((options.has_dead_letter_topic ?? true) && (action === "dead_letter" || isLastAttempt)) return { action: "dead_letter", reason, error };
+  if ((options.has_dead_letter_topic ?? true) && (action === "dead_letter" || (isLastAttempt && !stopping))) return { action: "dead_letter", reason, error };
   const accepted = delay !== undefined && delay >= 0 ? delay : undefined;
-  return { action: "retry", delay: accepted ?? backoff ?? steps[Math.min(attempt, steps.length) - 1] ?? 0, reason, error };
+  const usual = stopping ? 0 : (backoff ?? steps[Math.min(attempt, steps.length) - 1] ?? 0);
+  return { action: "retry", delay: accepted ?? usual, reason, error };
 }
 
 function toBase64(value: string | Uint8Array): string {

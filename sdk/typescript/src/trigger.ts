@@ -1,21 +1,20 @@
 // What Lambda functions and webhooks share: their options, their client, and one attempt to handle a record of an event.
-import { type Claim, Claims } from "./claims.js";
+import { CANCEL_GRACE, type Claim, Claims, type ReleaseFields } from "./claims.js";
 import { Client, CLIENT } from "./client.js";
 import { type ConsumerOptions, OPTIONS, validateTimeout } from "./consumer-options.js";
 import { configuredEndpoint } from "./environment.js";
-import { type SpillwayError, toError } from "./errors.js";
+import { type SpillwayError, stillRunning, toError } from "./errors.js";
 import { JobWatch } from "./job-watch.js";
 import { GENERATOR_ERROR } from "./middleware.js";
-import { sleep } from "./platform.js";
+import { abortable, sleep } from "./platform.js";
 import { Processor, type TargetPolicy } from "./processor.js";
 import { callHook, defaultWarn } from "./report.js";
 import { maskSecrets } from "./secrets.js";
+import type { Stop } from "./stop.js";
 import { Subscription } from "./subscription.js";
 import type { TriggerRecord } from "./trigger-event.js";
 import { FUNCTION, optional, rejectUnknown, type Rule, validate } from "./validate.js";
-
-/** The seconds that a cancelled handler has to return, as in a consumer. */
-const CANCEL_GRACE = 5;
+import { waitAtMost } from "./waiting.js";
 
 type SharedOption = "handler" | "middleware" | "timeout" | "download" | "stack_traces" | "warn" | "on_failure";
 
@@ -50,10 +49,12 @@ export const NO_ADDRESS = "Spillway's address is not configured: set SPILLWAY_EN
 export class Target<T> {
   readonly client: Client;
   readonly hasAddress: boolean;
+  /** The ends of the handlers that are running, by their messages. A handler may outlast its event. */
+  readonly running = new Map<string, Promise<unknown>>();
   readonly #warned = new Set<string>();
   readonly #watches = new Map<string, JobWatch>();
 
-  constructor(owner: string, readonly options: TriggerOptions<T>, rules: Record<string, Rule>) {
+  constructor(owner: string, readonly options: TriggerOptions<T>, rules: Record<string, Rule>, readonly stop?: Stop) {
     validate(options ?? {}, rules);
     validateTimeout(options);
     rejectUnknown(owner, options, Object.keys(rules));
@@ -98,39 +99,45 @@ export class Attempt<T> {
   readonly claims: Claims;
   readonly claim: Claim;
   readonly #processor: Processor<T>;
+  /** While `run` waits, it makes that end unless the handler returns within some seconds. */
+  #abandonAfter?: (seconds: number) => void;
 
   /** `claimSeconds` is how long the message's ack or release is worth retrying. */
-  constructor(target: Target<T>, record: TriggerRecord, claimSeconds: number, policy: TargetPolicy) {
-    const features = { ...record.features, cancelPoll: record.features.cancelPoll && target.hasAddress };
+  constructor(readonly target: Target<T>, record: TriggerRecord, claimSeconds: number, policy: TargetPolicy) {
     this.subscription = target.subscriptionOf(record);
-    this.claims = new Claims(this.subscription, claimSeconds, target.watchOf(record));
-    this.claim = this.claims.add([record.entry], features, Infinity)[0]!;
+    this.claims = new Claims(this.subscription, claimSeconds, target.watchOf(record) ?? new JobWatch(this.subscription, false));
+    this.claim = this.claims.add([record.entry], record.features, Infinity)[0]!;
     // It needs no settings, because the server chooses a trigger's backoff. `run` turns its only fatal error into a failure.
-    this.#processor = new Processor(this.subscription, this.claims, undefined, target.options, () => {}, policy);
+    this.#processor = new Processor(this.subscription, this.claims, undefined, target.options, { stop: target.stop }, policy);
   }
 
-  /** Runs the handler, and returns its failure. It stops waiting for a handler that ignores its cancellation. */
-  async run(cutoff: Cutoff): Promise<{ error: unknown } | undefined> {
-    const { cancellation } = this.claim;
+  /**
+   * Runs the handler, and returns its failure. It stops waiting for a handler that ignores its cancellation.
+   * With `onOverdue`, it calls that instead if the cancellation is the option `timeout`.
+   */
+  async run(cutoff: Cutoff, onOverdue?: () => void): Promise<{ error: unknown } | undefined> {
+    const { cancellation, entry } = this.claim;
+    const { running } = this.target;
+    const name = this.subscription.nameOf(entry);
+    if (running.has(name)) await waitAtMost(CANCEL_GRACE, abortable(running.get(name)!, cutoff.signal)).catch(() => {});
     if (cutoff.signal.aborted) {
       this.cancel(cutoff.signal.reason);
       return { error: cancellation.reason };
     }
+    // It counts, or a handler that never returns would keep its message from ever becoming a dead letter.
+    if (running.has(name)) return { error: stillRunning(entry.id) };
     const ended = new AbortController();
-    const abandoned = new Promise<"abandoned">((resolve) => {
-      const abandonAfter = async (seconds: number): Promise<void> => {
-        if (await sleep(seconds, ended.signal)) resolve("abandoned");
-      };
-      cancellation.onCancelled = () => void abandonAfter(CANCEL_GRACE);
-      const cutOff = (): void => {
-        this.cancel(cutoff.signal.reason);
-        void abandonAfter(cutoff.grace);
-      };
-      cutoff.signal.addEventListener("abort", cutOff, { signal: ended.signal });
-    });
-    const attempt = this.#processor.attempt(this.claim);
+    const { promise: abandoned, resolve: abandon } = Promise.withResolvers<"abandoned">();
+    const after = (seconds: number, act: () => void): void => void sleep(seconds, ended.signal).then((hasPassed) => hasPassed && act());
+    const abandonAfter = (seconds: number): void => after(seconds, () => abandon("abandoned"));
+    this.#abandonAfter = abandonAfter;
+    cancellation.onCancelled = () => (onOverdue && this.claim.timedOut ? after(CANCEL_GRACE, onOverdue) : abandonAfter(CANCEL_GRACE));
+    cutoff.signal.addEventListener("abort", () => this.cancel(cutoff.signal.reason, cutoff.grace), { signal: ended.signal });
+    const attempt = this.#processor.attempt(this.claim).finally(() => running.delete(name));
+    running.set(name, attempt);
     const outcome = await Promise.race([attempt, abandoned]);
     cancellation.onCancelled = undefined;
+    this.#abandonAfter = undefined;
     ended.abort();
     if (outcome === "handled") return undefined;
     if (typeof outcome === "object") return outcome;
@@ -155,15 +162,22 @@ export class Attempt<T> {
     return error;
   }
 
-  /** Aborts the message's signal, and reports why, unless its job was cancelled. */
-  cancel(reason: Error): void {
+  /** Aborts the message's signal, and reports why, unless its job was cancelled. The handler has `grace` seconds to return. */
+  cancel(reason: Error, grace = CANCEL_GRACE): void {
+    this.#abandonAfter?.(grace);
     if (this.claim.cancellation.cancelledAt < Infinity) return;
     this.claim.cancellation.cancel(reason);
     if (!this.claim.cancellation.isJobCancelled) this.subscription.warn(reason);
   }
 
-  report(error: unknown): void {
-    this.#processor.reportFailure(this.claim, error);
+  /** If a stop may yet excuse a failure, returns the wait for that. */
+  graceFor(error: unknown): Promise<void> | undefined {
+    return this.#processor.needsGrace(this.claim, error) ? this.target.stop?.grace() : undefined;
+  }
+
+  /** Reports the failure, and returns how its message is to be released. */
+  conclude(error: unknown): ReleaseFields {
+    return this.#processor.conclude(this.claim, error).fields;
   }
 
   /** Reports the failure and releases the message. It returns the error of a release that has failed. */

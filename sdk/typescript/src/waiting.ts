@@ -34,3 +34,27 @@ export function waitAtMost<T>(seconds: number, work: Promise<T>): Promise<T | un
     work.finally(() => clearTimeout(timer)).then(resolve, reject);
   });
 }
+
+/** Runs at most `limit` tasks at a time, in the order of their arrival. */
+export class Limiter {
+  #running = 0;
+  readonly #queue: (() => void)[] = [];
+
+  constructor(readonly limit: number) {}
+
+  get hasQueue(): boolean {
+    return this.#queue.length > 0;
+  }
+
+  async run(task: () => Promise<unknown>): Promise<void> {
+    if (this.#running < this.limit) this.#running++;
+    else await new Promise<void>((start) => this.#queue.push(start));
+    try {
+      await task();
+    } finally {
+      const next = this.#queue.shift();
+      if (next) next();
+      else this.#running--;
+    }
+  }
+}

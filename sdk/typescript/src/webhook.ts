@@ -6,6 +6,7 @@ import { InvalidArgumentError, SpillwayError, toError } from "./errors.js";
 import { parseObject } from "./http.js";
 import { StoppedError } from "./outcomes.js";
 import { sleep, type Strings } from "./platform.js";
+import { Stop } from "./stop.js";
 import { type Cutoff, Target, TRIGGER_OPTIONS, type TriggerOptions } from "./trigger.js";
 import { handleBatch } from "./trigger-batch.js";
 import { type JobRecord, parseEvent, type TriggerEvent, type TriggerRecord } from "./trigger-event.js";
@@ -65,11 +66,14 @@ export class WebhookHandler<T = unknown> {
   readonly #drainTimeout: number;
   readonly #tasks = new Set<Task<T>>();
   readonly #changed = new Condition();
+  readonly #stop = new Stop();
   #jobs = 0;
+  /** The handlers that are still running after their jobs have ended. */
+  #abandoned = 0;
   #stopped?: Promise<void>;
 
   constructor(options: WebhookOptions<T>) {
-    this.#target = new Target("WebhookHandler", options, WEBHOOK_OPTIONS);
+    this.#target = new Target("WebhookHandler", options, WEBHOOK_OPTIONS, this.#stop);
     this.#keys = [options.secret].flat().map(parseSecret);
     this.#maxJobs = options.max_jobs ?? Infinity;
     this.#drainTimeout = options.drain_timeout ?? Infinity;
@@ -99,8 +103,8 @@ export class WebhookHandler<T = unknown> {
   }
 
   /**
-   * Refuses new events with the status 429, and waits for the running handlers, whose jobs lose no attempt if the process is killed
-   * meanwhile. After a `drain_timeout` it cancels them, and releases their jobs without counting the delivery. A stop is final.
+   * Refuses new events with the status 429, and waits for the running handlers, whose jobs lose no attempt if they fail or the process is
+   * killed meanwhile. After a `drain_timeout` it cancels them, and releases their jobs without counting the delivery. A stop is final.
    */
   stop(): Promise<void> {
     return (this.#stopped ??= this.#drain());
@@ -112,7 +116,7 @@ export class WebhookHandler<T = unknown> {
       const event = await this.#receive(request);
       if ("status" in event) return event;
       // Unlike 503, this status does not count towards max_deliveries.
-      if (this.#stopped) return text(429, "the webhook is stopping");
+      if (this.#stop.hasBegun) return text(429, "the webhook is stopping");
       return await ("batch" in event ? this.#handleBatch(event.batch, request.signal) : this.#acceptJob(event.job));
     } catch (error) {
       if (!request.signal.aborted) this.#target.warn(error);
@@ -160,7 +164,7 @@ export class WebhookHandler<T = unknown> {
 
   /** Starts the job before the response, so that the dispatcher retries the event if the start fails. */
   async #acceptJob(record: JobRecord): Promise<Reply> {
-    if (this.#jobs >= this.#maxJobs) return text(429, "the webhook has reached its limit of jobs");
+    if (this.#isFull()) return text(429, "the webhook has reached its limit of jobs");
     this.#jobs++;
     const task = this.#addTask();
     const finish = (): void => {
@@ -183,7 +187,16 @@ export class WebhookHandler<T = unknown> {
 
   async #runJob(job: AsyncJob<T>, cutoff: Cutoff): Promise<void> {
     await sleep(0); // the response goes first, in case the handler blocks the event loop
-    await job.run(cutoff).catch((error: unknown) => this.#target.warn(error));
+    const onAbandoned = (ended: Promise<unknown>): void => {
+      this.#abandoned++;
+      void ended.finally(() => this.#abandoned--);
+    };
+    await job.run({ ...cutoff, onAbandoned }).catch((error: unknown) => this.#target.warn(error));
+  }
+
+  #isFull(): boolean {
+    const excess = this.#jobs + this.#abandoned - this.#maxJobs;
+    return excess >= 0 && excess >= [...this.#tasks].filter(({ job }) => job?.isInGrace).length;
   }
 
   #addTask(): Task<T> {
@@ -201,6 +214,7 @@ export class WebhookHandler<T = unknown> {
   async #drain(): Promise<void> {
     const isIdle = (): boolean => this.#tasks.size === 0;
     const announce = (): void => this.#tasks.forEach(({ job }) => job?.announceStop());
+    this.#stop.begin();
     announce();
     const announcing = setInterval(announce, 1000 * EXCUSE_INTERVAL);
     await this.#changed.until(isIdle, this.#drainTimeout);

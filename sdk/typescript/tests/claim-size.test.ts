@@ -99,7 +99,7 @@ test("where waiting costs money, a batch takes one request, and a stop interrupt
   const batches = [8, 20, 100, 100, 0, 0];
   const fetch: typeof globalThis.fetch = async (url, init) => {
     if (!`${url}`.endsWith("/claims")) return globalThis.fetch(url, init);
-    const messages = Array.from({ length: batches.shift()! }, () => ({ receipt: crypto.randomUUID() }));
+    const messages = Array.from({ length: batches.shift()! }, () => ({ id: crypto.randomUUID(), receipt: crypto.randomUUID() }));
     const acked = requests.claims.at(-1)?.ack?.map(() => ({ ok: true }));
     return Response.json({ messages, acked }, { headers: { "Spillway-Poll-Pause": "5" } });
   };

@@ -31,23 +31,6 @@ test("a job that ignores drain_timeout keeps its attempt", LIMIT, async () => {
   assert.deepEqual(messages.map(({ attempt }: Message) => attempt), [1]);
 });
 
-test("a timeout during a stop counts", LIMIT, async (t) => {
-  const { producer, consumer, requests, counts } = await setUpQueue(1);
-  await producer.send("a");
-  const timers = holdTimers(t, 100);
-  const handler = async (): Promise<void> => {
-    worker.stop();
-    await until(() => counts().length === 1);
-    timers().find(({ seconds }) => seconds === 100)!.fire();
-    await until(() => counts().length === 2);
-    timers().find(({ seconds }) => seconds === 200)!.fire();
-    await sleep(0);
-  };
-  const worker: Consumer = consumer({ handler, timeout: 100, drain_timeout: 200 });
-  await worker.run();
-  assert.deepEqual([counts(), requests.release.map((release) => release.count_delivery)], [[false, true], [undefined]]);
-});
-
 test("by default, a stop waits for handlers and their acks without a deadline", LIMIT, async (t) => {
   const { client, topic, producer, consumer } = await setUp();
   await producer.send("a");

@@ -63,8 +63,8 @@ test("a permanent error of Spillway ends run, which can then be called again", a
   assert.deepEqual(healthy, [true]);
 });
 
-for (const [ordering, wantReleased] of [["none", 3], ["key", 2]] as const) {
-  test(`with ordering ${ordering}, a hung handler stalls the consumer, which releases ${wantReleased} of 3 messages`, async (t) => {
+for (const ordering of ["none", "key"] as const) {
+  test(`with ordering ${ordering}, a hung handler stalls the consumer, which releases only the waiting messages`, async (t) => {
     const advance = freezeClock(t);
     const { producer, seal, consumer, requests } = await setUp({ ordering });
     for (const body of "abcd") producer.send(body, { key: "k" });
@@ -81,7 +81,8 @@ for (const [ordering, wantReleased] of [["none", 3], ["key", 2]] as const) {
     assert.deepEqual(health, { state: "stalled", healthy: false, active: 1, waiting: 2 });
     advance(5);
     await until(() => worker.health().waiting === 0);
-    assert.equal(requests.release.flatMap(({ receipts }) => receipts).length, wantReleased);
+    await until(() => requests.release.length > 0 && requests.extend.some(({ overdue }) => overdue));
+    assert.equal(requests.release.flatMap(({ receipts }) => receipts).length, 2);
     isHung = false;
     await running;
     assert.deepEqual([ordering === "key" ? done : done.toSorted(), requests.release.length], [["a1", "b2", "c1", "d1"], 2]);

@@ -65,19 +65,84 @@ test("where requests are billed, progress is sent every five seconds or with an 
   assert.deepEqual([await pass(0.125), message.signal.aborted], [[progress({ a: 3 })], true]);
 });
 
-test("unsent progress precedes a release, but not an ack", async (t) => {
+test("unsent progress precedes a release, and goes with an ack", async (t) => {
   const { work, pass, running } = fakeQueue(t, LAMBDA, ["a", "b", "c"]);
   await work();
   running.a.message.progress("first");
   await pass(0.125);
   for (const id of "abc") running[id].message.progress(id);
   running.a.fail(new Error("broken"));
-  assert.deepEqual(await pass(0.125), [progress({ a: "a" }), failure("a")]);
+  assert.deepEqual(await pass(0.375), [progress({ a: "a" }), failure("a")]);
   running.b.fail(new Postpone(9));
   const postponement = { receipts: ["b"], reason: "postponed by the handler", delay: 9, count_delivery: false };
   assert.deepEqual(await pass(0.125), [progress({ b: "b" }), ["release", postponement]]);
   running.c.finish();
-  assert.deepEqual(await pass(6), [ack("c")]);
+  assert.deepEqual(await pass(6), [["ack", { receipts: ["c"], progress: values({ c: "c" }) }]]);
+});
+
+test("progress just before a result costs no request of its own", async (t) => {
+  const { work, pass } = fakeQueue(t, SERVER, ["a", "b"]);
+  await work({ handler: (message) => (message.progress(message.id), "done") });
+  const requests = await pass(3);
+  assert.deepEqual(requests.map(([action, fields]) => [action, fields.results.length, fields.progress]), [["ack", 2, values({ a: "a", b: "b" })]]);
+});
+
+for (const [name, last] of [["a newer value", "new"], ["that value if its request fails", undefined]]) {
+  test(`an ack waits for the progress in flight, and has ${name}`, async (t) => {
+    const { work, pass, running, faults } = fakeQueue(t, LAMBDA, ["a"]);
+    await work();
+    const response = Promise.withResolvers<Response | undefined>();
+    faults.push(() => response.promise);
+    running.a.message.progress("old");
+    assert.deepEqual(await pass(0.125), [progress({ a: "old" })]);
+    if (last) running.a.message.progress(last);
+    running.a.finish();
+    assert.deepEqual(await pass(1), []);
+    response.resolve(last ? undefined : refusal(503, "unavailable", true));
+    assert.deepEqual(await pass(6), [["ack", { receipts: ["a"], progress: values({ a: last ?? "old" }) }]]);
+  });
+}
+
+test("the last progress of an asynchronous job goes with its ack", async (t) => {
+  const { client, hooks, pass } = fakeQueue(t, LAMBDA, []);
+  await lambdaHandler({ client, ...hooks, handler: (message) => message.progress(100) })(jobEvent(LAMBDA, "a"));
+  assert.deepEqual((await pass(6)).slice(1), [["ack", { receipts: ["a"], progress: values({ a: 100 }) }]]);
+});
+
+test("a handler that ignores its timeout keeps its claim and one slot, and is reported until the server knows", async (t) => {
+  const { work, pass, running, faults, failures } = fakeQueue(t, [], ["a"], { visibility_timeout: 60 });
+  const worker = await work({ timeout: 1, concurrency: 2 });
+  const overdue = ["extend", { receipts: ["a"], visibility_timeout: 60, overdue: true }];
+  faults.push(() => refusal(503, "unavailable", true));
+  assert.deepEqual(await pass(5.875), []);
+  assert.deepEqual(await pass(1), [overdue, overdue]);
+  assert.deepEqual([await pass(15), worker.health().active, failures], [[["extend", { receipts: ["a"], visibility_timeout: 60 }]], 1, []]);
+  running.a.finish();
+  assert.deepEqual(await pass(0.125), [["release", { receipts: ["a"], reason: "HandlerTimeoutError: handler_timeout: the handler exceeded its timeout of 1 s" }]]);
+});
+
+test("an asynchronous job that ignores the option timeout keeps its claim, and is reported", async (t) => {
+  const { client, hooks, handler, pass, running } = fakeQueue(t, [], []);
+  const invocation = lambdaHandler({ client, handler, ...hooks, timeout: 1 })(jobEvent([], "a"));
+  assert.deepEqual((await pass(30)).slice(1), [["extend", { receipts: ["a"], visibility_timeout: 594, overdue: true }]]);
+  running.a.finish();
+  await invocation;
+  assert.deepEqual((await pass(0)).map(([action]) => action), ["release"]);
+});
+
+test("a webhook neither starts a job beside its abandoned handler, nor gives that handler's slot away", async (t) => {
+  const { client, hooks, handler, pass, running, failures } = fakeQueue(t, [], []);
+  const webhook = new WebhookHandler({ client, secret: SECRET, handler, ...hooks, max_jobs: 2 });
+  const deliver = async (id: string): Promise<number> => {
+    const event = eventOf({ messageId: id, receiptHandle: id, attributes: { SpillwayJobTimeout: "10" } });
+    return (await webhook.fetch(new Request("http://fake.invalid", signed(event)))).status;
+  };
+  await deliver("a");
+  await pass(16);
+  const first = running.a;
+  assert.deepEqual([await deliver("a"), await deliver("b")], [202, 429]);
+  await pass(6);
+  assert.deepEqual([running.a === first, failures.map((error: any) => error.code)], [true, ["claim_lost", "still_running"]]);
 });
 
 test("an interrupted job leaves its last progress", async (t) => {
@@ -157,11 +222,13 @@ for (const [name, end] of [["returns a result", "finish"], ["throws", "fail"]] a
 }
 
 test("the timeout still limits the handler of a cancelled job", async (t) => {
-  const { work, pass, cancelled, failures } = fakeQueue(t, SERVER, ["a"]);
+  const { work, pass, running, cancelled, failures } = fakeQueue(t, SERVER, ["a"]);
   const worker = await work({ timeout: 3 });
   cancelled.add("a");
   assert.deepEqual(await pass(7.875), [check("a")]);
-  assert.deepEqual([await pass(0.25), worker.health().state, failures], [[ack("a")], "stalled", []]);
+  assert.deepEqual([await pass(0.25), worker.health().state, failures], [[["extend", { receipts: ["a"], visibility_timeout: 600, overdue: true }]], "stalled", []]);
+  running.a.finish();
+  assert.deepEqual(await pass(0.125), [ack("a")]);
 });
 
 test("a cancelled job that waits for a slot never starts", async (t) => {
@@ -192,7 +259,7 @@ test("the cancel of another job, which a handler has waited for, is a failure", 
   const { work, pass, running } = fakeQueue(t, LAMBDA, ["a"]);
   await work();
   running.a.fail(new JobCancelledError({ code: "job_cancelled", message: "job z" }));
-  assert.deepEqual(await pass(0.125), [["release", { receipts: ["a"], reason: "JobCancelledError: job_cancelled: job z" }]]);
+  assert.deepEqual(await pass(0.375), [["release", { receipts: ["a"], reason: "JobCancelledError: job_cancelled: job z" }]]);
 });
 
 class Report {
@@ -327,11 +394,13 @@ test("a batch reports progress, skips a cancelled job, and responds with the ret
   await pass(0);
   running.c.message.progress(1);
   running.c.fail(new Error("broken"));
-  assert.deepEqual(await pass(0), [progress({ c: 1 })]);
+  await pass(0);
   running.d.finish(new Map());
   const batchItemFailures = [{ itemIdentifier: "c" }, { itemIdentifier: "d" }];
-  assert.deepEqual(await invocation, { batchItemFailures, spillwayResults: [{ itemIdentifier: "a", bodyBase64: btoa("text") }] });
-  assert.deepEqual((await pass(3)).map(([action, { receipts, dead_letter }]) => [action, receipts, dead_letter]), [["release", ["d"], true]]);
+  const { spillwayReleases, ...response } = await invocation;
+  const spillwayProgress = [{ itemIdentifier: "c", value: 1 }];
+  assert.deepEqual(response, { batchItemFailures, spillwayResults: [{ itemIdentifier: "a", bodyBase64: btoa("text") }], spillwayProgress });
+  assert.deepEqual([spillwayReleases?.map(({ deadLetter }) => deadLetter), await pass(3)], [[undefined, true], []]);
   assert.deepEqual([Object.keys(running), failures.length], [["a", "c", "d"], 2]);
 });
 
@@ -352,13 +421,15 @@ for (const isCancelled of [true, false]) {
   });
 }
 
-test("a target without Spillway's address cannot report progress, and sends no check", async (t) => {
+test("a target without Spillway's address keeps its progress for the response, and sends nothing", async (t) => {
   const { hooks, handler, pass, running, warnings } = fakeQueue(t, SERVER, []);
   const invocation = withEndpoint(undefined, () => lambdaHandler({ handler, ...hooks }))(batchEvent(SERVER, "a"));
   await pass(2);
-  assert.throws(() => running.a.message.progress(1), { code: "no_endpoint", message: /SPILLWAY_ENDPOINT/ });
+  assert.throws(() => running.a.message.progress(null), TypeError);
+  for (const value of [1, 2]) running.a.message.progress(value);
+  await pass(6);
   running.a.finish();
-  assert.deepEqual([await invocation, warnings], [{ batchItemFailures: [] }, []]);
+  assert.deepEqual([await invocation, warnings], [{ batchItemFailures: [], spillwayProgress: [{ itemIdentifier: "a", value: 2 }] }, []]);
 });
 
 const resume = (message: Message): unknown => (message.progress({ page: 4 }), { from: message.last_progress });

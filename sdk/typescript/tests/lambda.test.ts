@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { AuthError, ClaimLostError, Client, DeadLetter, extendClaim, handOff, HandlerTimeoutError, InvalidArgumentError } from "spillway-mq";
 import { type JobReference, lambdaHandler, type Message, Postpone, Retry, UnavailableError } from "spillway-mq";
 import { endpoint, holdTimers, proxy, token, until } from "./support.js";
@@ -291,49 +290,62 @@ test("a failure holds back nothing without ordering or without a key", async () 
   assert.deepEqual(batchItemFailures, [{ itemIdentifier: "m0" }, { itemIdentifier: "m2" }]);
 });
 
-test("the delays and dead letters of a batch are stored after its last handler", async (t) => {
+test("the delays and dead letters of a batch apply without an address", async (t) => {
   for (const subscription of ["s", "sqs"]) {
-    const { client, topic, producer, invoke, options, requests, status, warnings } = await setUpTrigger(t, {}, subscription);
+    const { client, topic, producer, invoke, options, status, warnings } = await setUpTrigger(t, {}, subscription);
     const dead = await setUpTrigger(t);
     await client.updateSubscription(topic, subscription, { dead_letter_topic: dead.topic, max_deliveries: 5 });
     const errors: Record<string, Error> = { retry: new Retry(600), postpone: new Postpone(600), dead: new DeadLetter("hopeless") };
     for (const body of [...Object.keys(errors), "good"]) producer.send(body);
-    const releasesSoFar: number[] = [];
-    const handler = async ({ body }: Message): Promise<void> => {
-      await sleep(20);
-      releasesSoFar.push(requests.release.length);
+    const handler = ({ body }: Message): void => {
       if (errors[`${body}`]) throw errors[`${body}`];
     };
-    const failed = await invoke(lambdaHandler({ ...options, handler }));
+    const failed = await invoke(withEndpoint(undefined, () => lambdaHandler({ ...options, client: undefined, handler })));
     await until(async () => failed.length > 0 && (await status()).in_flight === 0 && (await dead.bodies()).length > 0);
-    assert.deepEqual([failed, releasesSoFar, warnings], [[["retry", "postpone", "dead"]], [0, 0, 0, 0], []]);
-    assert.deepEqual(requests.release.map(({ delay, dead_letter }) => delay ?? dead_letter), [600, 600, true]);
+    assert.deepEqual([failed, warnings], [[["retry", "postpone", "dead"]], []]);
     const { ready, delayed } = await status();
     assert.deepEqual([ready, delayed, await dead.bodies()], [0, 2, ["dead"]]);
   }
 });
 
-test("without an address, a batch downloads large bodies, and other outcomes are failures with one warning", async (t) => {
-  const { producer, invoke, options, warnings, drained } = await setUpTrigger(t, { backoff: [0] });
+test("a response has the reason of each failure, and a trace only for a dead letter", async () => {
+  const errors = [new Error("early"), new Error("last"), new DeadLetter("hopeless"), new Retry(5), new Postpone(7)];
+  const handler = lambdaHandler({ client: new Client(endpoint), on_failure: () => {}, handler: () => Promise.reject(errors.shift()) });
+  const { spillwayReleases = [] } = await handler(eventOf({}, { attributes: { SpillwayLastAttempt: "true" } }, {}, {}, {}));
+  assert.deepEqual(spillwayReleases.map(({ stackTrace, ...fields }) => [fields, stackTrace?.split("\n")[0]]), [
+    [{ itemIdentifier: "m0", reason: "Error: early" }, undefined],
+    [{ itemIdentifier: "m1", reason: "Error: last" }, "Error: last"],
+    [{ itemIdentifier: "m2", deadLetter: true, reason: "hopeless" }, "Error: hopeless"],
+    [{ itemIdentifier: "m3", delay: 5, reason: "retry after 5 s" }, undefined],
+    [{ itemIdentifier: "m4", delay: 7, countDelivery: false, reason: "postponed by the handler" }, undefined],
+  ]);
+});
+
+test("a response that would exceed Lambda's limit loses traces, but no outcome", async () => {
+  const handler = lambdaHandler({ client: new Client(endpoint), on_failure: () => {}, handler: throwing(new DeadLetter("x".repeat(5000))) });
+  const response = await handler(eventOf(...Array.from({ length: 1600 }, () => ({}))));
+  assert.ok(JSON.stringify(response).length <= 6 << 20);
+  assert.equal(response.spillwayReleases?.filter(({ deadLetter, reason }) => deadLetter && reason).length, 1600);
+});
+
+test("without an address, a batch downloads large bodies", async (t) => {
+  const { producer, invoke, options, warnings, drained } = await setUpTrigger(t);
   const body = randomBytes(5 << 20);
   producer.send(body);
   const intact: boolean[] = [];
-  const handler = (message: Message): void => {
-    if (intact.push(message.body.equals(body)) < 3) throw new DeadLetter();
-  };
-  await invoke(withEndpoint(undefined, () => lambdaHandler({ ...options, client: undefined, handler })));
+  await invoke(withEndpoint(undefined, () => lambdaHandler({ ...options, client: undefined, handler: (message) => intact.push(message.body.equals(body)) })));
   await drained();
-  assert.deepEqual([intact, warnings.map(({ code }) => code)], [[true, true, true], ["no_endpoint"]]);
+  assert.deepEqual([intact, warnings], [[true], []]);
 });
 
-test("at the deadline, a batch reports what is left, and does not wait for an unreachable server", async (t) => {
+test("at the deadline, a batch reports what is left, which has had no attempt", async () => {
   const warnings: any[] = [];
-  const client = new Client(await proxy(t, () => {}));
   const handlers = [() => {}, throwing(new Retry(5)), untilCancelled, mustNotRun];
-  const handler = lambdaHandler({ client, warn: (error) => warnings.push(error), on_failure: () => {}, handler: (m) => handlers.shift()!(m) });
-  const { batchItemFailures } = await handler(eventOf({}, {}, {}, {}), remaining(0.4));
+  const options = { client: new Client(endpoint), warn: (error: unknown) => warnings.push(error), on_failure: () => {} };
+  const { batchItemFailures, spillwayReleases } = await lambdaHandler({ ...options, handler: (m) => handlers.shift()!(m) })(eventOf({}, {}, {}, {}), remaining(0.4));
   assert.deepEqual(batchItemFailures.map((item) => item.itemIdentifier), ["m1", "m2", "m3"]);
-  assert.deepEqual([handlers.length, warnings.map(({ code }) => code)], [1, ["handler_timeout", "unsettled"]]);
+  assert.deepEqual(spillwayReleases?.map(({ countDelivery }) => countDelivery), [undefined, undefined, false]);
+  assert.deepEqual([handlers.length, warnings.map(({ code }) => code)], [1, ["handler_timeout"]]);
 });
 
 test("a hand-off, an extension, a timeout and a generator fail the message of a batch", async () => {

@@ -5,7 +5,7 @@ import { Client, type Message } from "spillway-mq";
 import { freezeClock, holdTimers, proxy, setUp, token, until } from "./support.js";
 
 const LIMIT = { timeout: 60_000 };
-/** Advancing the consumer's clock by these seconds is like blocking its event loop for longer than the visibility timeout. */
+/** Advancing the consumer's clock by these seconds is like suspending its process for longer than the visibility timeout. */
 const BLOCK = 601;
 
 /** Sends one message to a sealed topic. `acks` lists the receipts that were acknowledged, in any kind of request. */
@@ -32,7 +32,7 @@ for (const [name, isSynchronous] of [["at once", true], ["after the consumer has
     const worker = consumer({ handler, on_failure: (error) => warnings.push(error) });
     await worker.run();
     assert.deepEqual([acks().length, requests.release, warnings.length], [1, [], 1]);
-    assert.match(warnings[0].message, /no request failed: the event loop was probably blocked.*visibility_timeout \(now 600 s\)/);
+    assert.match(warnings[0].message, /no request failed: the event loop was blocked.*visibility_timeout \(now 600 s\)/);
   });
 }
 
@@ -97,8 +97,8 @@ test("the log does not blame the event loop if an extension has failed", LIMIT, 
 });
 
 for (const [name, waitsForRedelivery] of [["has returned", false], ["is still running", true]] as const) {
-  test(`a message that the consumer's own poll claims again does not run twice, if its handler ${name}`, LIMIT, async () => {
-    const { client, topic, producer, seal, consumer, requests } = await setUp({ visibility_timeout: 1 });
+  test(`where no thread keeps claims, a message that the consumer's own poll claims again does not run twice, if its handler ${name}`, LIMIT, async () => {
+    const { client, topic, producer, seal, consumer, requests } = await setUp({ visibility_timeout: 1 }, { fetch });
     producer.send("a");
     await seal();
     const attempts: number[] = [];

@@ -336,6 +336,7 @@ test("a batch without an address fails only a result that needs an upload", LIMI
   const invoke = withEndpoint(undefined, () => lambdaHandler({ handler: zeros, on_failure: (error) => failures.push(error) }));
   assert.deepEqual(await invoke(eventOf({ body: "3" }, { body: `${MIB + 1}` })), {
     batchItemFailures: [{ itemIdentifier: "m1" }],
+    spillwayReleases: [{ itemIdentifier: "m1", reason: `${failures[0]}` }],
     spillwayResults: [{ itemIdentifier: "m0", bodyBase64: "AAAA", headers: { kind: "zeros" } }],
   });
   assert.match(`${failures[0]}`, /must be uploaded.*SPILLWAY_ENDPOINT/);

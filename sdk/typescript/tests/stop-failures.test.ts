@@ -1,0 +1,93 @@
+// A failure after a stop has begun uses up no attempt.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { DeadLetter, type FailedAttempt, type Message, Retry, WebhookHandler } from "spillway-mq";
+import { makeMessage, runHandler, stopWorker } from "spillway-mq/testing";
+import { fakeQueue } from "./job-support.js";
+import { setUp } from "./support.js";
+import { eventOf, SECRET, signed } from "./trigger-support.js";
+
+type Requests = [string, Record<string, any>][];
+
+const releasesIn = (requests: Requests) => requests.filter(([action]) => action === "release").map(([, fields]) => fields);
+const uncounted = (receipt: string, reason: string, delay = 0) => ({ receipts: [receipt], reason, delay, count_delivery: false });
+const TIMED_OUT = "HandlerTimeoutError: handler_timeout: the handler exceeded its timeout of 2 s";
+
+test("after a stop, a failure keeps its reason and its delay, and only a dead letter counts", async (t) => {
+  const { work, pass, running } = fakeQueue(t, [], ["a", "b", "c", "d"]);
+  const worker = await work({ timeout: 2 });
+  worker.stop();
+  running.a.fail(new Error("broken"));
+  running.b.fail(new Retry(9));
+  running.c.fail(new DeadLetter("hopeless"));
+  const requests = await pass(3);
+  running.d.finish();
+  requests.push(...(await pass(0.125)));
+  const deadLetter = { receipts: ["c"], reason: "hopeless", dead_letter: true };
+  assert.deepEqual(releasesIn(requests), [uncounted("a", "Error: broken"), uncounted("b", "retry after 9 s", 9), deadLetter, uncounted("d", TIMED_OUT)]);
+  assert.deepEqual(requests.filter(([action]) => action === "extend").map(([, fields]) => fields.count_delivery), [false]);
+});
+
+test("a timeout from before the stop counts, and gets no excuse", async (t) => {
+  const { work, pass, running } = fakeQueue(t, [], ["a"]);
+  const worker = await work({ timeout: 2 });
+  await pass(3);
+  worker.stop();
+  await pass(0);
+  running.a.finish();
+  assert.deepEqual(await pass(0.125), [["release", { receipts: ["a"], reason: TIMED_OUT }]]);
+});
+
+test("a failure just before a stop does not count, and needs no slot meanwhile", async (t) => {
+  const { work, pass, running } = fakeQueue(t, [], ["a", "b"]);
+  const worker = await work({ concurrency: 1 });
+  running.a.fail(new Error("the child was killed"));
+  assert.deepEqual([await pass(0), Object.keys(running)], [[], ["a", "b"]]);
+  worker.stop();
+  assert.deepEqual(releasesIn(await pass(0.375)), [uncounted("a", "Error: the child was killed")]);
+});
+
+test("a last attempt that fails because of a stop is no dead letter, and its handler sees the stop", { timeout: 60_000 }, async () => {
+  const { client, topic, producer, consumer } = await setUp({ max_deliveries: 1, dead_letter_topic: (await setUp()).topic });
+  await producer.send("a");
+  const seen: unknown[] = [];
+  const handler = (message: Message): void => {
+    const { stopSignal } = message;
+    seen.push(message.stopping, stopSignal.aborted);
+    worker.stop();
+    seen.push(message.stopping, stopSignal.aborted, message.signal.aborted);
+    stopSignal.throwIfAborted();
+  };
+  const worker = consumer({ handler, on_failure: (_, { action }: FailedAttempt) => seen.push(action) });
+  await worker.run();
+  const { messages } = await client.call<{ messages: Message[] }>("POST", `/v1/topics/${topic}/subscriptions/s/claims`);
+  assert.deepEqual([seen, messages.map(({ attempt }) => attempt)], [[false, false, true, true, false, "retry"], [1]]);
+});
+
+for (const mode of ["sync", "async"]) {
+  test(`a failure just before a webhook stops does not count, in the mode ${mode}`, async (t) => {
+    const { client, hooks, handler, pass, running } = fakeQueue(t, [], []);
+    const webhook = new WebhookHandler({ client, secret: SECRET, handler, ...hooks });
+    const event = eventOf({ messageId: "a", receiptHandle: "a", attributes: mode === "async" ? { SpillwayJobTimeout: "600" } : {} });
+    const response = webhook.fetch(new Request("http://fake.invalid", signed(event)));
+    while (!running.a) await pass(0.125);
+    running.a.fail(new Error("broken"));
+    await pass(0);
+    const stopped = webhook.stop();
+    assert.ok(running.a.message.stopping);
+    const requests = await pass(0.375);
+    await stopped;
+    if (mode === "async") return assert.deepEqual(releasesIn(requests), [uncounted("a", "Error: broken")]);
+    const spillwayReleases = [{ itemIdentifier: "a", delay: 0, countDelivery: false, reason: "Error: broken" }];
+    assert.deepEqual([await (await response).json(), requests], [{ batchItemFailures: [{ itemIdentifier: "a" }], spillwayReleases }, []]);
+  });
+}
+
+test("the test helpers know stops", async () => {
+  const handler = (message: Message): void => {
+    stopWorker(message);
+    message.stopSignal.throwIfAborted();
+  };
+  const { action, delay } = await runHandler(handler, makeMessage({ last_attempt: true }), { backoff: [60] });
+  assert.deepEqual([action, delay], ["retry", 0]);
+});
