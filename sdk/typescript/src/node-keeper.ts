@@ -10,6 +10,7 @@ import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from "
 import type { ClaimKeeper, KeeperOptions } from "./claim-keeper.js";
 import { describeError, toError } from "./errors.js";
 import { KEEPER_SOURCE, SLOT_BYTES } from "./node-keeper-source.js";
+import { variables } from "./platform.js";
 
 const FIRST_SLOTS = 64;
 
@@ -34,7 +35,7 @@ export function keepClaims(options: KeeperOptions): ClaimKeeper | undefined {
 
 function startThread(): Worker {
   // The application's options could preload its own modules, or change the meaning of the source.
-  const started = new Worker(KEEPER_SOURCE, { eval: true, execArgv: [], env: { ...process.env, NODE_OPTIONS: "" } });
+  const started = new Worker(KEEPER_SOURCE, { eval: true, execArgv: [], env: { ...Object.fromEntries(variables()), NODE_OPTIONS: "" } });
   started.on("error", (error) => {
     if (thread === started) thread = undefined;
     for (const { options } of keepers) options.warn(notKept(describeError(error)));

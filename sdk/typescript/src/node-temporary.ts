@@ -33,9 +33,9 @@ export async function createFolder(): Promise<{ folder: string; close(): void }>
   const server = createServer((connection) => connection.destroy()).unref();
   const path = socketOf(folder);
   // Without a socket the folder gets no mark, and no sweep removes it.
-  const isListening =
-    Buffer.byteLength(path) <= MAX_SOCKET_PATH &&
-    (await new Promise((resolve) => server.on("error", () => resolve(false)).listen({ path, exclusive: true }, () => resolve(true))));
+  const listen = (): Promise<boolean> =>
+    new Promise((resolve, reject) => server.on("error", reject).listen({ path, exclusive: true }, () => resolve(true)));
+  const isListening = Buffer.byteLength(path) <= MAX_SOCKET_PATH && (await listen().catch(() => false));
   if (isListening) await writeFile(join(folder, MARK), "").catch(() => {});
   return { folder, close: () => void server.close() };
 }

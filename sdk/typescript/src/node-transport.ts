@@ -16,14 +16,19 @@ globalThis.Response?.error(); // Node.js creates its default dispatcher at the f
 const originalDispatcher = globalDispatcher();
 const originalFetch = globalThis.fetch;
 
+const deno = (globalThis as { Deno?: { createHttpClient(options: object): object } }).Deno;
+let denoClient: object | undefined;
+
 /**
  * Returns the options that keep the runtime's own `fetch` on HTTP/1.1. There, an aborted request closes its connection. With HTTP/2,
  * the retries of a request that has timed out would go over the same dead connection, for minutes.
  */
 function http1Options(request: HttpRequest): object {
-  const dispatcher = globalDispatcher();
   // The application's function may choose a dispatcher of its own, such as a proxy, which these options could override.
-  if (!dispatcher || (request.fetch ?? globalThis.fetch) !== originalFetch) return {};
+  if ((request.fetch ?? globalThis.fetch) !== originalFetch) return {};
+  if (deno) return { client: (denoClient ??= deno.createHttpClient({ http2: false })) };
+  const dispatcher = globalDispatcher();
+  if (!dispatcher) return {};
   const dispatch: Dispatch = (options, handler) => dispatcher.dispatch({ ...options, allowH2: false }, handler);
   return { dispatcher: { dispatch, isMockActive: dispatcher.isMockActive } };
 }

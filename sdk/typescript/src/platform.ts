@@ -130,12 +130,23 @@ export const platform: Platform = {
   },
 };
 
+const environment = (): Partial<Strings> => (globalThis as { process?: { env?: Partial<Strings> } }).process?.env ?? {};
+
 /** Reads an environment variable, in runtimes that have them. */
 export function variable(name: string): string | undefined {
   try {
-    return (globalThis as { process?: { env?: Partial<Strings> } }).process?.env?.[name];
+    return environment()[name];
   } catch {
     return undefined; // Deno throws without the permission
+  }
+}
+
+/** Lists the environment's variables, or none if it may not be read. */
+export function variables(): [name: string, value?: string][] {
+  try {
+    return Object.entries(environment());
+  } catch {
+    return [];
   }
 }
 

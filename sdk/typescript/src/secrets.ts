@@ -1,5 +1,5 @@
 // Masking credentials in the text of a failure, which people who may only send jobs can read.
-import { platform, type Strings } from "./platform.js";
+import { platform, variables } from "./platform.js";
 
 const MASK = "***";
 /** Spares values such as "1", which would hide much and protect nothing. */
@@ -39,8 +39,7 @@ function rangesOf(secret: string, text: string): [number, number][] {
 }
 
 function environmentSecrets(): Set<string> {
-  const environment = (globalThis as { process?: { env?: Partial<Strings> } }).process?.env ?? {};
-  const values = Object.entries(environment).flatMap(([name, value = ""]) =>
+  const values = variables().flatMap(([name, value = ""]) =>
     CREDENTIAL_NAME.test(name) && !LOCATION_NAME.test(name) ? [value, ...passwordsOf(value)] : passwordsOf(value),
   );
   // A shell's trace adds quotes or escapes at these characters.

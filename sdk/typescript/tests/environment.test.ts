@@ -3,12 +3,13 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client, type ClientOptions } from "spillway-mq";
 
+const echo = async (url: string, { headers }: RequestInit): Promise<Response> =>
+  Response.json({ seen: `${url} ${new Headers(headers).get("authorization")?.split("/")[0]}` });
+
 /** Returns where a client sends a request, and with which credentials. The request goes no further than the option `fetch`. */
 async function destination(env: Record<string, string>, endpoint?: string, options: ClientOptions = {}): Promise<string> {
   process.env = env;
-  const fetch = async (url: string, { headers }: RequestInit): Promise<Response> =>
-    Response.json({ seen: `${url} ${new Headers(headers).get("authorization")?.split("/")[0]}` });
-  return (await new Client(endpoint, { fetch, ...options }).call<{ seen: string }>("GET", "/")).seen;
+  return (await new Client(endpoint, { fetch: echo, ...options }).call<{ seen: string }>("GET", "/")).seen;
 }
 
 const ENV = { SPILLWAY_ENDPOINT: "http://127.0.0.1:1", SPILLWAY_TOKEN: "env" };

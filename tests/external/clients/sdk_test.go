@@ -184,6 +184,7 @@ func TestLint_Smoke(t *testing.T) {
 		node + "/.bin/oxlint", "--deny", "correctness", "--deny", "suspicious",
 		"sdk", "examples", "tests/external/clients/sqs", "tests/external/clients/scenarios",
 		"tools/typegen", "tests/external/clients/sns", "tests/external/clients/typescript/jest", "localstack-tests/apps",
+		"tests/external/clients/typescript/runtimes",
 	})
 }
 
