@@ -100,7 +100,7 @@ class Operations:
         ]:
             with self.assertRaises(InvalidArgumentError):
                 await call(datetime(2031, 2, 3, 12, tzinfo=timezone(timedelta(hours=2))))
-            self.assertIn(b'"deliver_at": "2031-02-03T10:00:00+00:00"', self.proxy.seen[-1][1])
+            self.assertRegex(self.proxy.seen[-1][1], rb'"deliver_at": ?"2031-02-03T10:00:00\+00:00"')
             with self.assertRaisesRegex(ValueError, "time zone"):
                 await call(datetime(2031, 2, 3))
 
