@@ -45,7 +45,7 @@ def transcode(message: Message) -> Result:
     output = message.path().with_name("output.webm")  # it is removed with the input
     with Popen(["ffmpeg", "-nostdin", "-progress", "-", "-i", message.path(), output], stdout=PIPE) as ffmpeg:
         for line in ffmpeg.stdout or ():
-            if message.cancelled.is_set():
+            if message.cancelled:
                 ffmpeg.kill()
             elif line.startswith(b"out_time="):
                 message.progress({"position": line.decode().strip().removeprefix("out_time=")})

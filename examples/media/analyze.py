@@ -26,7 +26,7 @@ def measure(stream: BinaryIO, job: Message) -> dict[str, object]:
             raise wave.Error("it has no samples of 16, 24 or 32 bits")
         waveform = [0.0] * min(BARS, frames)
         for bar in range(len(waveform)):
-            if job.cancelled.is_set():
+            if job.cancelled:
                 raise InterruptedError
             job.progress(bar / len(waveform))
             while remaining := (bar + 1) * frames // len(waveform) - audio.tell():

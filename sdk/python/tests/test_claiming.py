@@ -73,10 +73,6 @@ class Claiming:
         self.assertEqual([(r["receipts"], "reason" in r) for r in self.released()].count((1, True)), 1)
         self.assertIn({"receipts": 2, "delay": 0, "count_delivery": False}, self.released())
 
-    async def test_message_of_a_hung_handler_fails_without_it(self) -> None:
-        with self.assertLogs("spillway"):
-            await self.hang_past_timeout(lambda: self.until(lambda: len(self.released()) == 2))
-
     async def test_hung_handler_keeps_only_its_key(self) -> None:
         async def inspect() -> None:
             while (await self.admin.get_subscription(self.topic, "s"))["status"]["in_flight"] > 1:

@@ -17,8 +17,8 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from spillway import AsyncConsumer, AsyncProducer, Client, DeadLetter, Message, Postpone, Producer, Retry, SpillwayError
-from spillway._consuming.claims import group_releases
-from spillway._handling.outcomes import Release
+from spillway._consuming.settler import group_releases
+from spillway._handling.outcomes import Release, release_for
 from spillway.errors import new_error
 from support import ENDPOINT, TOKEN, Awaited, Reply, both_flavors
 
@@ -400,7 +400,9 @@ class Consuming:
 
     def test_only_similar_postponements_share_a_request(self) -> None:
         delays = [0, 0.001, 1.9, 1.96, 2, 43198.9, 43199.1, 43200]
-        entries = [(delay, Release(delay, postponed=True)) for delay in delays] + [("failed", Release(1.99, "error"))]
+        entries = [(delay, release_for(Postpone(delay), 1, False)) for delay in delays] + [
+            ("failed", Release(1.99, "error"))
+        ]
         self.assertEqual(
             {release.delay: members for release, members in group_releases(entries).items()},
             {

@@ -46,20 +46,28 @@ class Excuses:
             handler.resume.set()
         self.assertEqual((consumer.drain_timeout, self.counts(), self.proxy.bodies("release")), (None, [False] * 2, []))
 
-    async def test_timeout_during_a_stop_counts(self) -> None:
+    async def time_out(self, *, before_the_stop: bool) -> tuple[list[bool], bool, str]:
+        """Returns the excuses that were sent, whether the release counts, and the beginning of its reason."""
         await self.fill("a", ordering="key")
         handler, skip = self.hanging_handler(), self.inject_clock()
         with self.assertLogs("spillway"):
             async with self.running(handler, timeout=100) as consumer:
                 await self.until(lambda: handler.messages)
-                consumer.stop()
-                await self.until(self.counts)
+                if not before_the_stop:
+                    consumer.stop()
+                    await self.until(self.counts)
                 skip(101)
-                await self.until(lambda: self.counts() == [False, True])
+                await self.until(handler.messages[0].cancelled.is_set)
                 consumer._supervisor.abort()  # as a drain timeout does
                 handler.resume.set()
         [release] = self.proxy.bodies("release")
-        self.assertEqual((release.get("count_delivery"), release["reason"][:12]), (None, "TimeoutError"))
+        return self.counts(), release.get("count_delivery", True), release["reason"][:12]
+
+    async def test_timeout_during_a_stop_does_not_count(self) -> None:
+        self.assertEqual(await self.time_out(before_the_stop=False), ([False], False, "TimeoutError"))
+
+    async def test_timeout_before_a_stop_counts(self) -> None:
+        self.assertEqual(await self.time_out(before_the_stop=True), ([], True, "TimeoutError"))
 
     async def test_stop_waits_for_the_ack_of_a_finished_job(self) -> None:
         await self.fill("a")
@@ -119,13 +127,13 @@ class TemporaryBodies(unittest.TestCase):
     def test_only_the_bodies_of_dead_workers_are_removed(self) -> None:
         parent = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.enterContext(patch("tempfile.tempdir", str(parent)))
-        live, _ = TemporaryFolders().create(self)
+        live, _ = TemporaryFolders().create(self, int)
         program = (
             "import os, sys, tempfile; from spillway._bodies.temporary import temporary_folders as f; "
-            "tempfile.tempdir = sys.argv[1]; (f.create(f)[0] / 'body').touch(); os._exit(0)"
+            "tempfile.tempdir = sys.argv[1]; (f.create(f, int)[0] / 'body').touch(); os._exit(0)"
         )
         subprocess.run([sys.executable, "-c", program, parent], check=True)
         self.assertEqual(len(list(parent.iterdir())), 4)
-        _, remove = TemporaryFolders().create(self)
+        _, remove = TemporaryFolders().create(self, int)
         remove()
         self.assertEqual(sorted(parent.iterdir()), [live, live.with_suffix(".lock")])

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import fields
 from datetime import date
 from pathlib import Path
+from threading import Event
 from typing import Any
 from unittest.mock import patch
 
@@ -245,7 +246,7 @@ class Working(JobQueueSupport):
 
         async def handle(message: Message) -> object:
             if message.attempt == 2:
-                message.progress("not sent before an ack")
+                message.progress("sent with the ack")
                 return message.last_progress
             self.assertIsNone(message.last_progress)
             message.progress({"percent": 1})
@@ -259,6 +260,47 @@ class Working(JobQueueSupport):
                 self.assertEqual((await self.own(job).result(60)).json(), {"percent": 999, "step": "é"})
         reports = [request["progress"][0]["value"]["percent"] for request in self.plain_extensions()]
         self.assertEqual(reports, [1, 999])
+        self.assertEqual((await self.own(job).status()).progress, "sent with the ack")
+
+    async def test_only_an_unsent_value_takes_an_ack_out_of_a_claim(self) -> None:
+        await self.open()
+        self.enterContext(patch("spillway._handling.progress.PROGRESS_INTERVAL", 600))
+        self.enterContext(patch("spillway._consuming.claims.ACK_WAIT_BUSY", 600))
+        stored, unsent = await self.submit("stored"), await self.submit("unsent")
+
+        async def handle(message: Message) -> None:
+            message.progress(message.text())
+            await self.until(lambda: message.text() == "unsent" or not message._report.args[0].progress)
+
+        async with self.running(handle, max_messages=1):
+            for job, value in (stored, "stored"), (unsent, "unsent"):
+                self.assertEqual((await self.own(job).wait(60)).progress, value)
+        self.assertEqual([p["value"] for ack in self.proxy.bodies("ack") for p in ack.get("progress", [])], ["unsent"])
+        self.assertEqual([p["value"] for r in self.plain_extensions() for p in r.get("progress", [])], ["stored"])
+
+    async def test_ack_waits_for_an_older_value_that_is_in_flight(self) -> None:
+        await self.open()
+        self.enterContext(patch("spillway._handling.progress.REPORT_TIMEOUT", 60))
+        job, arrived, acked, order = await self.submit(), Event(), Event(), []
+
+        def intercept(action: str, body: bytes) -> None:
+            if action == "extend" and b"older" in body:
+                arrived.set()
+                acked.wait(0.3)
+            if b"progress" in body:
+                order.append(action)
+            if action == "ack":
+                acked.set()
+
+        async def handle(message: Message) -> None:
+            message.progress("older")
+            await self.until(arrived.is_set)
+            message.progress("last")
+
+        self.proxy.intercept = intercept
+        async with self.running(handle):
+            self.assertEqual((await self.own(job).wait(60)).progress, "last")
+        self.assertEqual(order, ["extend", "ack"])
 
     async def test_extension_carries_progress_and_learns_of_a_cancel(self) -> None:
         await self.open()
@@ -446,6 +488,15 @@ class Targets(JobQueueSupport):
         self.job = await self.submit(key="k")
         return await self.next_event()
 
+    async def test_last_progress_of_a_job_travels_with_its_ack(self) -> None:
+        self.delay_reports()
+
+        async def handle(message: Message) -> None:
+            message.progress(100)
+
+        await self.function(handle)(await self.event())
+        self.assertEqual(((await self.own(self.job).status()).progress, self.plain_extensions()), (100, []))
+
     async def test_function_leaves_a_checkpoint_and_returns_a_value(self) -> None:
         self.delay_reports()
 
@@ -561,8 +612,7 @@ class Targets(JobQueueSupport):
 
     async def test_batch_without_an_address_says_why_it_has_no_progress(self) -> None:
         async def handle(message: Message) -> str:
-            with self.assertRaisesRegex(SpillwayError, "progress needs Spillway's address"):
-                message.progress(1)
+            message.progress(1)
             return "ok"
 
         attributes = {"SpillwaySubscription": "workers", "SentTimestamp": "0", "ApproximateReceiveCount": "1"}
@@ -571,7 +621,10 @@ class Targets(JobQueueSupport):
             function = self.function(handle, client=None)
         event = {"Records": [record | {"messageId": "1", "body": ""}], "features": ["results", "jobs"]}
         results = [{"itemIdentifier": "1", "bodyBase64": "b2s="}]
-        self.assertEqual(await function(event), NO_FAILURES | {"spillwayResults": results})
+        progress = [{"itemIdentifier": "1", "value": 1}]
+        self.assertEqual(
+            await function(event), NO_FAILURES | {"spillwayResults": results, "spillwayProgress": progress}
+        )
 
 
 class Programs(ProgramTest):

@@ -379,7 +379,7 @@ class LastAttempts(TriggerSupport):
             events.append(await self.next_event())
         events[1]["Records"][0]["attributes"]["SpillwayRunAlone"] = "true"
         if as_batches:
-            self.enterContext(patch("spillway._triggers.target.BATCH_ISOLATION_WAIT", 600))
+            self.enterContext(patch("spillway._triggers.batch_run.BATCH_ISOLATION_WAIT", 600))
             for event in events:
                 del event["Records"][0]["attributes"]["SpillwayJobTimeout"]
         seen, refused = [], Event()

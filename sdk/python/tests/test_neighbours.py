@@ -39,10 +39,10 @@ print(sorted(bodies) == sorted([3, *sizes]))
 producer.send("last")
 priority.run()
 attributes = {"SpillwaySubscription": "s", "ApproximateReceiveCount": "1", "SentTimestamp": "0"}
-record = {"messageId": "0-0", "receiptHandle": "", "body": "x", "eventSourceARN": topic, "messageAttributes": {}}
-event = {"Records": [record | {"attributes": attributes}]}
+record = {"receiptHandle": "", "body": "x", "eventSourceARN": topic, "messageAttributes": {}}
+events = [{"Records": [record | {"messageId": id, "attributes": attributes}]} for id in ("0-0", "0-1")]
 context = types.SimpleNamespace(get_remaining_time_in_millis=lambda: 600_000)
-print([call.get()["batchItemFailures"] for call in [gevent.spawn(function, event, context) for _ in range(2)]])
+print([call.get()["batchItemFailures"] for call in [gevent.spawn(function, event, context) for event in events]])
 """
 
 

@@ -36,7 +36,9 @@ class Priorities:
             patch.multiple("spillway._consuming.dispatch", time=clock, MAX_CHECK_INTERVAL=0.005, CLAIM_LINGER=0)
         )
         self.enterContext(
-            patch.multiple("spillway._consuming.claims", time=clock, MAX_EXTEND_TICK=0.005, ACK_WAIT_BUSY=0)
+            patch.multiple(
+                "spillway._consuming.claims", time=clock, MAX_EXTEND_TICK=0.005, ACK_WAIT_BUSY=0, FAILURE_GRACE=0
+            )
         )
 
     async def add(self, name: str, count: int = 0, weight: int | None = None, **config: object) -> None:

@@ -465,9 +465,11 @@ class TriggerResults(ResultSupport, TriggerSupport):
         with self.assertLogs("spillway") as logs:
             response = await function(event)
         result = {"itemIdentifier": "3", "bodyBase64": "AAAA", "headers": {"kind": "zeros"}}
+        [release] = response.pop("spillwayReleases")
         self.assertEqual(
             response, {"batchItemFailures": [{"itemIdentifier": str(MIB + 1)}], "spillwayResults": [result]}
         )
+        self.assertIn("must be uploaded", release["reason"])
         self.assertRegex(logs.output[0], "must be uploaded.*SPILLWAY_ENDPOINT")
 
 

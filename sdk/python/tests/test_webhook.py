@@ -13,7 +13,7 @@ from http.client import HTTPConnection
 from unittest.mock import patch
 
 from fastapi import FastAPI
-from trigger_support import KEY, SECRET, TriggerSupport, attempt_of, signed
+from trigger_support import KEY, SECRET, TriggerSupport, attempt_of, batch_event, signed
 
 from spillway import DeadLetter, Message, Postpone, Retry, SpillwayError, Webhook
 from spillway._triggers.web import MAX_BODY_BYTES
@@ -31,19 +31,6 @@ def request(url: str, method: str, body: object, headers: dict[str, str]) -> int
     with closing(HTTPConnection(url.removeprefix("http://"), timeout=60)) as connection:
         connection.request(method, "/", body, headers)
         return connection.getresponse().status
-
-
-def batch_event(*bodies: str, ordered: bool = True) -> Json:
-    """Returns the event of a synchronous trigger. A body is also its message's ID, and its first letter is the key."""
-    attributes = {"SpillwaySubscription": "s", "ApproximateReceiveCount": "1", "SentTimestamp": "1798685257577"}
-    attributes |= {"SequenceNumber": "1"} if ordered else {}
-    shared = {"receiptHandle": "r", "messageAttributes": {}, "eventSourceARN": "arn:aws:sqs:us-east-1:0:orders"}
-    return {
-        "Records": [
-            shared | {"messageId": body, "body": body, "attributes": attributes | {"MessageGroupId": body[0]}}
-            for body in bodies
-        ]
-    }
 
 
 def failed_ids(response: Json) -> list[str]:
@@ -66,7 +53,7 @@ class Batches(TriggerSupport):
         self.assertEqual(handled, ["a1", "a2", "b1", "b2", *ids])
         self.assertEqual(len(self.proxy.seen), requests)
 
-    async def test_outcomes_are_released_after_the_last_handler(self) -> None:
+    async def test_outcomes_need_no_request(self) -> None:
         await self.subscribe(backoff=[0])
         ids = [await self.send(body) for body in ["retry", "postpone", "dead", "fail", "ok"]]
         errors = {"retry": Retry(600), "postpone": Postpone(0.1), "dead": DeadLetter("hopeless"), "fail": OSError()}
@@ -83,7 +70,7 @@ class Batches(TriggerSupport):
             await self.push_to(await self.serve(self.webhook(handle)), batch_size=5, window=1, concurrency=1)
             await self.until_finished(*ids[1:])
         self.assertEqual(calls[:5], [(body, 1, 0) for body in ["retry", "postpone", "dead", "fail", "ok"]])
-        self.assertCountEqual(calls[5:], [("postpone", 1, 3), ("fail", 2, 3)])
+        self.assertCountEqual(calls[5:], [("postpone", 1, 0), ("fail", 2, 0)])
         self.assertIn("hopeless", (await self.dead_letter()).headers.values())
         self.assertNotEqual(await self.state(ids[0]), "finished")
 
@@ -114,15 +101,78 @@ class Batches(TriggerSupport):
             await self.push_to(await self.serve(self.webhook(handle)))
             self.assertIn("hopeless", (await self.dead_letter()).headers.values())
 
-    async def test_without_an_address_outcomes_are_plain_failures_with_one_warning(self) -> None:
-        async def handle(message: Message) -> None:
-            raise Retry(5) if message.id == "a" else DeadLetter
+    async def test_outcomes_apply_without_an_address(self) -> None:
+        await self.subscribe(backoff=[0], max_deliveries=2)
+        ids = [await self.send(body) for body in ["retry", "postpone", "dead", "fail"]]
+        errors = {"retry": Retry(600), "postpone": Postpone(600), "dead": DeadLetter("hopeless"), "fail": OSError("no")}
+        calls: list[str] = []
 
-        with patch.dict(os.environ, SPILLWAY_ENDPOINT=""), self.assertLogs("spillway", "WARNING") as logs:
-            response = await self.function(handle, client=None)(batch_event("a", "b"))
-        self.assertEqual(failed_ids(response), ["a", "b"])
-        [warning] = logs.output
-        self.assertIn("SPILLWAY_ENDPOINT", warning)
+        async def handle(message: Message) -> None:
+            calls.append(message.text())
+            raise errors[message.text()]
+
+        with patch.dict(os.environ, SPILLWAY_ENDPOINT=""):
+            webhook = self.webhook(handle, client=None)
+        with self.assertLogs("spillway"):
+            await self.push_to(await self.serve(webhook), batch_size=4, concurrency=1)
+            await self.until_finished(*ids[2:])
+        self.assertCountEqual(calls, ["retry", "postpone", "dead", "fail", "fail"])
+        letters = [letter.headers for letter in await self.admin.peek(self.dead_letters)]
+        self.assertCountEqual([h["spillway-dead-letter-reason"] for h in letters], ["hopeless", "OSError: no"])
+        self.assertEqual([" in handle\n" in h["spillway-dead-letter-stack-trace"] for h in letters], [True, True])
+
+    async def test_response_has_each_outcome_and_the_last_progress(self) -> None:
+        errors = {"retry": Retry(5), "postpone": Postpone(7), "fail": OSError("no")}
+
+        async def handle(message: Message) -> None:
+            with self.assertRaises(ValueError):
+                message.progress(None)
+            message.progress(0)
+            message.progress(message.id)
+            if error := errors.get(message.id):
+                raise error
+
+        ids = [*errors, "ok"]
+        with patch.dict(os.environ, SPILLWAY_ENDPOINT=""), self.assertLogs("spillway"):
+            response = await self.function(handle, client=None)(batch_event(*ids) | {"features": ["jobs"]})
+        releases = [
+            {"itemIdentifier": "retry", "delay": 5, "reason": "Retry: 5"},
+            {"itemIdentifier": "postpone", "delay": 7, "countDelivery": False, "reason": "postponed by the handler"},
+            {"itemIdentifier": "fail", "reason": "OSError: no"},
+        ]
+        self.assertEqual((failed_ids(response), response["spillwayReleases"]), (ids[:3], releases))
+        self.assertEqual(response["spillwayProgress"], [{"itemIdentifier": id, "value": id} for id in ids])
+
+    async def test_large_response_loses_traces_first_and_keeps_its_outcomes(self) -> None:
+        async def handle(message: Message) -> None:
+            message.progress("p" * 1000)
+            raise DeadLetter("r" * 200)
+
+        event = batch_event(*"abcde") | {"features": ["jobs"]}
+        for limit, progress, reasons in (7500, 5, 5), (4000, 2, 5), (1000, 0, 2):
+            with (
+                patch.dict(os.environ, SPILLWAY_ENDPOINT=""),
+                patch("spillway._triggers.batch_run.RESPONSE_BYTES", limit),
+                self.assertLogs("spillway"),
+            ):
+                response = await self.function(handle, client=None)(event)
+            releases = response["spillwayReleases"]
+            self.assertLessEqual(len(json.dumps(response)), limit)
+            self.assertEqual([release["deadLetter"] for release in releases], [True] * 5)
+            kept = len(response.get("spillwayProgress", [])), sum("reason" in release for release in releases)
+            self.assertEqual(kept, (progress, reasons))
+
+    async def test_failure_after_a_stop_does_not_count(self) -> None:
+        async def handle(message: Message) -> None:
+            await asyncio.to_thread(webhook.stop)
+            raise OSError(bool(message.stopping))
+
+        webhook = self.webhook(handle)
+        with self.assertLogs("spillway"):
+            [release] = json.loads((await self.post(webhook, batch_event("a"))).body)["spillwayReleases"]
+        self.assertEqual(
+            release, {"itemIdentifier": "a", "delay": 0, "countDelivery": False, "reason": "OSError: True"}
+        )
 
     async def test_large_body_needs_no_address(self) -> None:
         await self.subscribe()

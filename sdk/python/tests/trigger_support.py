@@ -43,6 +43,19 @@ def signed(body: bytes, key: bytes = KEY, age: float = 0) -> dict[str, str]:
     return {"Webhook-Id": "msg_1", "Webhook-Timestamp": timestamp, "Webhook-Signature": f"v1,{signature}"}
 
 
+def batch_event(*bodies: str, ordered: bool = True) -> Json:
+    """Returns the event of a synchronous trigger. A body is also its message's ID, and its first letter is the key."""
+    attributes = {"SpillwaySubscription": "s", "ApproximateReceiveCount": "1", "SentTimestamp": "1798685257577"}
+    attributes |= {"SequenceNumber": "1"} if ordered else {}
+    shared = {"receiptHandle": "r", "messageAttributes": {}, "eventSourceARN": "arn:aws:sqs:us-east-1:0:orders"}
+    return {
+        "Records": [
+            shared | {"messageId": body, "body": body, "attributes": attributes | {"MessageGroupId": body[0]}}
+            for body in bodies
+        ]
+    }
+
+
 def context(seconds: float) -> object:
     """Returns the context of an invocation that has this much time left."""
     return SimpleNamespace(get_remaining_time_in_millis=lambda: int(seconds * 1000))

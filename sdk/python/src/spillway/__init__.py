@@ -25,6 +25,7 @@ from ._triggers.webhook import Webhook
 from .client import AsyncClient, Client
 from .errors import (
     AuthError,
+    BrokenPoolError,
     CertificateError,
     ConflictError,
     InvalidArgumentError,
@@ -33,6 +34,7 @@ from .errors import (
     JobUnknownError,
     NotFoundError,
     SpillwayError,
+    TemporaryFolderError,
     ThrottledError,
     TooLargeError,
     UnavailableError,
@@ -53,6 +55,7 @@ __all__ = [
     "AsyncReader",
     "AsyncWorker",
     "AuthError",
+    "BrokenPoolError",
     "CancelResult",
     "CertificateError",
     "Client",
@@ -93,6 +96,7 @@ __all__ = [
     "Source",
     "SourceError",
     "SpillwayError",
+    "TemporaryFolderError",
     "ThrottledError",
     "TooLargeError",
     "UnavailableError",

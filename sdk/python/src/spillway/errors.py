@@ -1,13 +1,16 @@
-"""The errors of requests. Each class stands for a group of the API's error codes."""
+"""The errors of requests, where each class stands for a group of the API's error codes, and those of a worker."""
 
 import json
 import re
+from concurrent.futures import BrokenExecutor
+from typing import Literal
 
 from .types import Json
 
 RESULT_TOPIC_UNAVAILABLE = "result_topic_unavailable"
 JOB_CANCELLED = "job_cancelled"
 SEQUENCE_OUT_OF_ORDER = "sequence_out_of_order"
+Verdict = Literal["never_fits", "crowded", "unusable"]
 
 
 class SpillwayError(Exception):
@@ -82,6 +85,18 @@ class JobCancelledError(ConflictError):
 
 class JobUnknownError(NotFoundError):
     """The ID names no job of the queue, or the job's outcome is no longer known."""
+
+
+class TemporaryFolderError(OSError):
+    """A body or a result cannot be written to the temporary folder. `__cause__` is the system's error."""
+
+    folder: str = ""
+    verdict: Verdict = "unusable"
+    """`never_fits` if the file is too large, and `crowded` if it fits once the process's other bodies are gone."""
+
+
+class BrokenPoolError(BrokenExecutor):
+    """A consumer has ended because a handler's pool of processes is broken. `__cause__` is the handler's error."""
 
 
 # The entries of a batch have no status of their own, so the API's errors are classified by code.

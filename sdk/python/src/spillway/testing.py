@@ -234,6 +234,8 @@ def _outcome_of(error: BaseException, message: Message, options: RetryOptions) -
     release = release_for(error, attempt, options.get("default_backoff", True) and not backoff)
     if release.postponed:
         return Outcome("postpone", release.delay, error=error)
+    if message.stopping and release.can_be_excused:
+        return Outcome("postpone", release.excused().delay, release.reason, error)
     if message.last_attempt or (release.dead_letter and options.get("has_dead_letter_topic", True)):
         return Outcome("dead_letter", None, release.reason, error)
     delay = release.delay

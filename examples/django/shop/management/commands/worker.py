@@ -3,7 +3,6 @@
 import logging
 import time
 from collections.abc import Callable
-from functools import partial
 
 from django.conf import settings
 from django.core.management.base import BaseCommand
@@ -15,7 +14,7 @@ from spillway import Client, Consumer, Message, Postpone
 log = logging.getLogger(__name__)
 
 
-def with_database(message: Message, call_next: Callable[[Message], object], worker: Consumer) -> object:
+def with_database(message: Message, call_next: Callable[[Message], object]) -> object:
     """Does for each job what Django does for each request. Otherwise a thread would keep a broken connection."""
     reset_queries()
     if error := connect():
@@ -24,7 +23,7 @@ def with_database(message: Message, call_next: Callable[[Message], object], work
         log.warning("a job waits because the database is unavailable: %s", error)
         while error:
             time.sleep(1)
-            if worker.health().state == "stopping" or message.cancelled.is_set():
+            if message.stopping or message.cancelled:
                 raise Postpone(0) from error  # the job is not at fault, so it keeps its attempts
             error = connect()
     return call_next(message)
@@ -45,7 +44,6 @@ class Command(BaseCommand):
 
     def handle(self, *args: object, **options: object) -> None:
         with Client(settings.SPILLWAY_ENDPOINT, token=settings.SPILLWAY_TOKEN) as client:
-            worker = Consumer(client, jobs.TOPIC, "send", jobs.handle, concurrency=4)
-            worker.middleware = [partial(with_database, worker=worker)]
+            worker = Consumer(client, jobs.TOPIC, "send", jobs.handle, concurrency=4, middleware=[with_database])
             worker.stop_on_signals()
             worker.run()

@@ -2,30 +2,27 @@
 
 import io
 import os
-import tempfile
-import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 from uuid import uuid4
 
-from .._api.base import log
 from .._runtime import Wait, new_lock
-from .downloads import RemoteBody, Write
+from .downloads import RemoteBody
+from .temporary_files import Usage, close_with, diagnosing, new_file, writer, writing
 from .transfers import Transfer
 
 MEMORY_BYTES = 8 << 20  # a larger download goes to a temporary file
-COPY_BYTES = 1 << 20
 
 
 class Spool:
     """A body in a temporary file, which is closed when the message and its readers are gone."""
 
-    def __init__(self, size: int, file: BinaryIO) -> None:
-        self._size, self._file = size, file
+    def __init__(self, file: BinaryIO, usage: Usage) -> None:
+        self._size, self._file = usage.size, file
         self._lock = new_lock()  # guards the file's position
-        weakref.finalize(self, file.close)
+        close_with(self, file, usage)
 
     def __len__(self) -> int:
         return self._size
@@ -83,12 +80,11 @@ async def download(body: RemoteBody, wait_for: Wait) -> bytes | Spool:
     transfer = body.new_transfer()
 
     def run() -> bytes | Spool:
-        if body.size > MEMORY_BYTES:
-            try:
-                return download_to_spool(body, transfer.child(), anonymous_file())
-            except OSError as error:
-                log.warning("a large body is held in memory, because a temporary file cannot be written: %s", error)
-        return download_to_memory(body, transfer)
+        if body.size <= MEMORY_BYTES:
+            return download_to_memory(body, transfer)
+        with diagnosing(body.size) as usage, new_file() as file:
+            download_to_file(body, transfer, file)
+        return Spool(file, usage)
 
     return await transfer.perform(run, wait_for)
 
@@ -99,33 +95,15 @@ def download_to_memory(body: RemoteBody, transfer: Transfer) -> bytes:
     return buffer.getvalue()
 
 
-def download_to_spool(body: RemoteBody, transfer: Transfer, file: BinaryIO) -> Spool:
-    try:
-        body.download(transfer, writer(file))
-        file.flush()
-    except BaseException:
-        file.close()
-        raise
-    return Spool(body.size, file)
+def download_to_file(body: RemoteBody, transfer: Transfer, file: BinaryIO) -> None:
+    """The file is a temporary one."""
+    write = writer(file)
 
+    def write_temporary(position: int, data: bytes) -> None:
+        with writing():
+            write(position, data)
 
-def writer(file: BinaryIO) -> Write:
-    lock = new_lock()
-
-    def write(position: int, data: bytes) -> None:
-        with lock:
-            file.seek(position)
-            file.write(data)
-
-    return write
-
-
-def anonymous_file() -> BinaryIO:
-    """Returns a temporary file that even a killed process does not leave behind. On Linux it can get a name later."""
-    with suppress(AttributeError, OSError):
-        flags: int = getattr(os, "O_TMPFILE")  # noqa: B009 - other systems lack it
-        return open(os.open(tempfile.gettempdir(), flags | os.O_RDWR, 0o600), "r+b")
-    return tempfile.TemporaryFile()
+    body.download(transfer, write_temporary)
 
 
 @contextmanager
@@ -136,9 +114,8 @@ def replacing(path: Path) -> Iterator[BinaryIO]:
         with open(partial, "xb") as file:
             yield file
             file.flush()
-            os.fsync(
-                file.fileno()
-            )  # the message is acknowledged next, and a crash must not leave a part under the name
+            # The message is acknowledged next, and a crash must not leave a part under the name.
+            os.fsync(file.fileno())
         os.replace(partial, path)
     finally:
         partial.unlink(missing_ok=True)

@@ -9,6 +9,7 @@ from contextlib import ExitStack, suppress
 from typing import IO, Any, Self
 
 from .._runtime import new_lock
+from .temporary_files import temporary_copy
 from .transfers import SINGLE_REQUEST_BYTES, Transfer
 
 INLINE_BYTES = 1 << 20  # a larger body is uploaded
@@ -60,13 +61,9 @@ class Source:
             # An upload needs the size in advance. Its parts are read in any order, for which a compressed file would
             # start from its beginning each time.
             if size is None or (size > SINGLE_REQUEST_BYTES and not has_random_access(self._file, size)):
-                stream, self._file = self._file, cleanup.enter_context(tempfile.TemporaryFile())
-                while chunk := stream.read(CHUNK_BYTES):
-                    if transfer:
-                        transfer.raise_if_stopped()
-                    self._file.write(chunk)
-                size = self._file.tell()
-                self._file.seek(0)
+                check = transfer.raise_if_stopped if transfer else lambda: None
+                self._file = cleanup.enter_context(temporary_copy(self._file, check))
+                size = os.fstat(self._file.fileno()).st_size
             self.size: int = size
             self._start: int = self._file.tell()
             self._modified_at = self._modification_time()

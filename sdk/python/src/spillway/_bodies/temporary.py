@@ -47,7 +47,9 @@ class TemporaryFolders:
     def __init__(self) -> None:
         self._swept_at = -math.inf
 
-    def create(self, owner: object) -> tuple[Path, Callable[[], object]]:
+    def create(
+        self, owner: object, on_removed: Callable[[], object] = lambda: None
+    ) -> tuple[Path, Callable[[], object]]:
         """Returns a private folder, and a function that removes it. It is also removed when `owner` is gone."""
         if time.monotonic() - self._swept_at >= SWEEP_INTERVAL:
             self._swept_at = time.monotonic()
@@ -61,9 +63,14 @@ class TemporaryFolders:
             os.close(descriptor)
             if os.getpid() == process:  # a forked process leaves the folder to its parent
                 remove_body(lock)
+            on_removed()
 
         finalizer = weakref.finalize(owner, remove)
-        lock.with_suffix("").mkdir(0o700)
+        try:
+            lock.with_suffix("").mkdir(0o700)
+        except OSError:
+            finalizer()
+            raise
         return lock.with_suffix(""), finalizer
 
 

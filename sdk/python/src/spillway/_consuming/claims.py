@@ -1,57 +1,46 @@
-"""A consumer's requests: claiming messages, and extending, acknowledging and releasing their claims."""
+"""A consumer's claims: making them, keeping them alive, and queueing their acks and releases."""
 
 import json
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
-from functools import partial
-from threading import Event
 from typing import NamedTuple
 from uuid import uuid4
 
-from .._api.base import Call, ThreadedView, backoff_delays, log, names_in, raise_for_status
+from .._api.base import Call, ThreadedView, log, names_in, raise_for_status
 from .._handling.deliveries import JOBS, Delivery
-from .._handling.outcomes import UNHANDLED, Release
-from .._handling.progress import Reporter, errors_of, flush_progress
+from .._handling.outcomes import FAILURE_GRACE, UNHANDLED, Release
+from .._handling.progress import Reporter, errors_of
 from .._handling.result_acks import (
     LOST_CODES,
-    REQUEST_BYTES,
     Errors,
     ResultAcks,
-    is_refusal,
-    result_size,
-    split_by_size,
 )
-from .._runtime import Wakeup, run_blocking, start_or_call
+from .._runtime import Wakeup, run_blocking
 from .._telemetry.tracing import Telemetry
 from .._values.encoding import bytes_of
-from .._values.times import to_seconds, unix_time
+from .._values.times import unix_time
 from ..errors import (
     RESULT_TOPIC_UNAVAILABLE,
-    InvalidArgumentError,
     SpillwayError,
-    TooLargeError,
-    as_spillway_error,
     is_permanent,
 )
 from ..types import Json
 from .health import RequestStatus
 from .poll_schedule import MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parse_seconds
+from .settler import MIN_TIMEOUT, Settler, clamp, is_about_result, log_failures, receipts_of
 
-MAX_RECEIPTS, MAX_ACKS_IN_CLAIM = 10_000, 100  # limits of the server
+MAX_ACKS_IN_CLAIM = 100  # a limit of the server
 # How long an ack waits for a claim to carry it: normally, and where the deployment announces that requests cost money.
 ACK_WAIT_BUSY, ACK_WAIT_METERED = 0.05, 0.5
-PARALLEL_RELEASES = 8
-# A postponement may be lengthened by this fraction of its delay, up to these seconds, so that it can share a request.
-POSTPONE_SLACK, MAX_POSTPONE_SLACK = 0.05, 1
 MAX_EXTEND_TICK = 5
-MIN_TIMEOUT = 0.25  # of a request that has almost no time left
 # How long a message waits to run alone before it is excused, and how often excuses are checked and repeated.
 EXCUSE_INTERVAL, EXCUSE_TIMEOUT = 0.25, 5
 END_POLL_DELAYS, END_POLL_TIMEOUT = (0, 0.05, 0.1, 0.2, 0.4), 5
+EXCUSED_LATE = "message %s keeps its attempt after all, because the worker has begun to stop"
 STALLED = (
     "%s: %d claims have expired although no request failed, because no extension could be sent for %.1f s. Likely "
     "causes are a long call that holds Python's interpreter lock, a blocked event loop under gevent, and a suspended "
@@ -78,118 +67,11 @@ class Poll(NamedTuple):
     free_slots: int  # how many messages could start at once
 
 
-class Settler:
-    """Acknowledges and releases the claims of one subscription. Its methods block, and log the errors that they return.
+class Failure(NamedTuple):
+    """A failure that counts unless a stop begins before `counts_at`."""
 
-    A request is retried for the client's `retry_for` or the visibility timeout, whichever is longer, and an ack also
-    while its claim lasts. Nothing is retried beyond the monotonic time `cutoff`.
-    """
-
-    def __init__(
-        self,
-        client: ThreadedView,
-        path: str,
-        visibility_timeout: float,
-        status: RequestStatus,
-        telemetry: Telemetry,
-        cutoff: float = math.inf,
-    ) -> None:
-        self._client, self._path, self._status, self._telemetry = client, path, status, telemetry
-        self.visibility_timeout, self._cutoff = visibility_timeout, cutoff
-        self._closed = Event()
-        self._request_bytes = REQUEST_BYTES  # lowered when a request with results turns out to be too large
-
-    def send_acks(self, deliveries: list[Delivery]) -> Errors:
-        errors = self._settle("ack", deliveries, {})
-        log_failures("ack", errors.values())
-        return errors
-
-    def send_results(self, deliveries: list[Delivery]) -> Errors:
-        """Works like `send_acks`, but leaves refused results and an unavailable result topic to the caller."""
-        errors = self._settle("ack", deliveries, {})
-        log_failures("ack", [e for e in errors.values() if e.code != RESULT_TOPIC_UNAVAILABLE and not is_refusal(e)])
-        return errors
-
-    def send_releases(self, entries: list[tuple[Delivery, Release]]) -> Errors:
-        """Coalesces releases into one request for each reason and delay."""
-        flush_progress([delivery for delivery, _ in entries], self._cutoff)
-        groups = group_releases(entries)
-        unhandled = groups.pop(UNHANDLED, [])
-        errors: Errors = {}
-        for chunk in chunks(list(groups.items()), PARALLEL_RELEASES):
-            requests = [start_or_call(partial(self._send_release, *group)) for group in chunk]
-            for request in requests:
-                errors |= request.result()
-        # These come last, because they may follow a failed message of their key.
-        return errors | self._send_release(UNHANDLED, unhandled)
-
-    def _send_release(self, release: Release, deliveries: list[Delivery]) -> Errors:
-        errors = self._settle("release", deliveries, release.fields())
-        if release.dead_letter:
-            refused = [d for d, error in errors.items() if is_permanent(error) and error.code not in LOST_CODES]
-            for delivery in refused:
-                error = errors.pop(delivery)
-                text = "message %s is retried after the backoff, because DeadLetter was refused: %s"
-                log.error(text, delivery.entry["id"], error)
-            errors |= self._settle("release", refused, release._replace(dead_letter=False).fields())
-        log_failures("release", errors.values())
-        return errors
-
-    def _settle(self, action: str, deliveries: list[Delivery], fields: Json) -> Errors:
-        """Acks or releases claims with retries, and returns the errors that remain."""
-        if not deliveries or self._closed.is_set():
-            return {}
-        started = time.monotonic()
-        deadline = started + max(to_seconds(self._client.retry_for), self.visibility_timeout)
-        rejected: Errors = {}
-        pending = deliveries
-        for attempt, delay in enumerate(backoff_delays()):
-            timeout = clamp(self._cutoff - time.monotonic(), MIN_TIMEOUT, clamp(self.visibility_timeout / 4, 2, 30))
-            errors = self._request(action, pending, fields, timeout)
-            rejected |= {delivery: error for delivery, error in errors.items() if ends_retries(delivery, error)}
-            pending = [delivery for delivery in errors if delivery not in rejected]
-            now = time.monotonic()
-            is_claimed = action == "ack" and any(not d.lost and d.claim_ends > now for d in pending)
-            if not pending or self._closed.is_set() or (now > deadline and not is_claimed):
-                break
-            error = errors[pending[0]]
-            if time.monotonic() + error.retry_after + delay > self._cutoff:
-                break
-            self._status.fail(action, error)
-            if attempt == 0:
-                self._client._log_retry(action, error)
-            if self._closed.wait(error.retry_after + delay):
-                break
-        self._status.clear(action)
-        errors |= rejected
-        self._telemetry.settled(action, deliveries, time.monotonic() - started, next(iter(errors.values()), None))
-        return {} if self._closed.is_set() else errors  # the stop has already reported these messages
-
-    def _request(self, action: str, deliveries: list[Delivery], fields: Json, timeout: float) -> Errors:
-        """Acks, extends or releases claims in a single attempt, and returns the errors."""
-        errors: Errors = {}
-        for chunk in chunks(deliveries, MAX_RECEIPTS):
-            for part in split_by_size(chunk, self._request_bytes) if action == "ack" else [chunk]:
-                errors |= self._send_request(action, part, fields, timeout)
-        return errors
-
-    def _send_request(self, action: str, deliveries: list[Delivery], fields: Json, timeout: float) -> Errors:
-        request: Json = {"receipts": receipts_of(deliveries)} | fields
-        if action == "ack" and (results := results_of(deliveries)):
-            request["results"] = results
-        call = Call("POST", f"{self._path}/{action}", request, timeout=timeout)
-        try:
-            response, _ = run_blocking(self._client._attempt(call))
-            return errors_of(deliveries, response["results"])
-        except Exception as error:
-            failure = as_spillway_error(error)
-        if "results" in request and len(deliveries) > 1 and isinstance(failure, TooLargeError | InvalidArgumentError):
-            # Smaller requests pass a proxy's lower limit, and keep one invalid result from failing the others.
-            if isinstance(failure, TooLargeError):
-                self._request_bytes = min(self._request_bytes, sum(map(result_size, deliveries)) // 2)
-            first, second = deliveries[: len(deliveries) // 2], deliveries[len(deliveries) // 2 :]
-            return self._request(action, first, fields, timeout) | self._request(action, second, fields, timeout)
-        return dict.fromkeys(deliveries, failure)
+    counts_at: float
+    entries: list[tuple[Delivery, Release]]  # the failed message, and its followers
 
 
 class Claims(Settler):
@@ -222,6 +104,8 @@ class Claims(Settler):
         self.reporter = Reporter(client, path, self.held)
         self.acks: deque[Delivery] = deque()
         self.releases: deque[tuple[Delivery, Release]] = deque()
+        self.is_excusing = False  # a stop has begun that no job has caused, so failures do not count
+        self._in_grace: deque[Failure] = deque()
         self._urgent_acks: deque[Delivery] = deque()  # these need an ack request of their own
         self._claimed_at = 0.0
         self._is_sending_releases = False
@@ -319,7 +203,7 @@ class Claims(Settler):
         delivery.settled = delivery.succeeded = True
         if delivery.lost:  # the server accepts a late ack while nobody else has the message, so a stop waits for it
             self.held.add(delivery)
-        if delivery.result:
+        if delivery.result or delivery.last_progress:
             self.results.add(delivery, stored)
             return
         self.acks.append(delivery)
@@ -329,11 +213,13 @@ class Claims(Settler):
 
     def _finish_result(self, delivery: Delivery, error: SpillwayError | None) -> None:
         release: Release | None
-        if error and error.code == RESULT_TOPIC_UNAVAILABLE:  # the consumer stops, through no fault of the message
+        if not error or not is_about_result(delivery, error):
+            release = None
+        elif error.code == RESULT_TOPIC_UNAVAILABLE:  # the consumer stops, through no fault of the message
             log.warning("message %s is released because of a stop: %s", delivery.entry["id"], error)
             release = UNHANDLED
         else:
-            release = self._on_refused(delivery, error) if error and is_refusal(error) else None
+            release = self._on_refused(delivery, error)
         delivery.result = None
         if release is None:
             self.held.discard(delivery)
@@ -362,6 +248,46 @@ class Claims(Settler):
         if entries:
             self.releases.extend(entries)
             self._release_wakeup.set()
+
+    def release_failed(self, delivery: Delivery, release: Release, followers: list[Delivery]) -> None:
+        """Queues the release of a handler's message. Its followers must not overtake it."""
+        if delivery.lost or delivery.is_to_blame or not release.can_be_excused:
+            self.release([delivery], release)
+            self.release(followers)
+            return
+        entries = [(delivery, release), *((follower, UNHANDLED) for follower in followers if not follower.lost)]
+        for member, _ in entries:
+            member.settled = True
+        self._in_grace.append(Failure(time.monotonic() + FAILURE_GRACE, entries))
+        if len(self._in_grace) == 1 or self.is_excusing:
+            self._release_wakeup.set()
+
+    def begin_excusing(self) -> None:
+        """Takes no lock, because a signal handler may call it."""
+        self.is_excusing = True
+        self._release_wakeup.set()
+
+    def has_release_backlog(self, limit: int) -> bool:
+        """Failures are no backlog while they only wait for their grace, or that would limit their throughput."""
+        is_late = self._grace_left() < -FAILURE_GRACE
+        return len(self.releases) + (len(self._in_grace) if is_late else 0) >= limit
+
+    def _grace_left(self) -> float:
+        try:
+            return self._in_grace[0].counts_at - time.monotonic()
+        except IndexError:
+            return math.inf
+
+    def _take_decided(self) -> list[tuple[Delivery, Release]]:
+        """Only the release loop calls it."""
+        decided: list[tuple[Delivery, Release]] = []
+        is_excusing = self.is_excusing
+        while self._in_grace and (is_excusing or self._grace_left() <= 0):
+            (failed, release), *followers = self._in_grace.popleft().entries
+            if is_excusing:
+                log.warning(EXCUSED_LATE, failed.entry["id"])
+            decided += [(failed, release.excused() if is_excusing else release), *followers]
+        return decided
 
     def is_releasing(self) -> bool:
         return bool(self.releases) or self._is_sending_releases
@@ -418,9 +344,9 @@ class Claims(Settler):
     def release_loop(self) -> None:
         """Sends the queued releases."""
         while not self._closed.is_set():
-            self._release_wakeup.wait()
+            self._release_wakeup.wait(self._grace_left())
             self._is_sending_releases = True
-            self.send_releases(take(self.releases, len(self.releases)))
+            self.send_releases(take(self.releases, len(self.releases)) + self._take_decided())
             self._is_sending_releases = False
             self._on_settled()
 
@@ -442,13 +368,23 @@ class Claims(Settler):
                 log_failures("extend", failures)
             else:
                 self._status.clear("extend")
+            self._report_overdue(held)
+
+    def _report_overdue(self, held: list[Delivery]) -> None:
+        """Tells the server of handlers that ignore their timeout. A request that fails is repeated at the next tick."""
+        overdue = [d for d in held if d.is_past_grace and not (d.was_reported_overdue or d.settled or d.lost)]
+        fields = {"visibility_timeout": self.visibility_timeout, "overdue": True}
+        timeout = clamp(self.visibility_timeout / 8, MIN_TIMEOUT, EXCUSE_TIMEOUT)  # the next extension waits meanwhile
+        errors = self._request("extend", overdue, fields, timeout)
+        for delivery in overdue:
+            delivery.was_reported_overdue = delivery not in errors or is_permanent(errors[delivery])
 
     def excuse_loop(self) -> None:
-        """Keeps the claims excused from a stop on, so that a kill costs no attempt unless a handler has timed out."""
+        """Excuses the claims during a stop, so that a kill costs no attempt unless a handler had timed out before."""
         while True:
-            held = [d for d in self.held.copy() if not d.lost and (d.succeeded or not d.settled)]
-            self.set_excuse([d for d in held if not d.timeout_error], excused=True)
-            self.set_excuse([d for d in held if d.timeout_error], excused=False)
+            if self.is_excusing:
+                held = [d for d in self.held.copy() if not d.lost and (d.succeeded or not d.settled)]
+                self.set_excuse([delivery for delivery in held if not delivery.is_to_blame], excused=True)
             if self._closed.wait(EXCUSE_INTERVAL):
                 return
 
@@ -485,49 +421,10 @@ class Claims(Settler):
         return [error for error in errors.values() if error.code not in LOST_CODES]
 
 
-def group_releases(entries: list[tuple[Delivery, Release]]) -> dict[Release, list[Delivery]]:
-    """Groups the releases that can share a request.
-
-    The delays of postponements differ slightly if handlers compute them from one due time. Such messages get the
-    longest of their delays, so that none returns early.
-    """
-    shared: dict[float | None, float] = {}
-    longest = math.inf
-    for delay in sorted({release.delay or 0 for _, release in entries if release.postponed}, reverse=True):
-        if longest - delay > min(delay * POSTPONE_SLACK, MAX_POSTPONE_SLACK):
-            longest = delay
-        shared[delay] = longest
-    groups: dict[Release, list[Delivery]] = {}
-    for delivery, release in entries:
-        key = release._replace(delay=shared[release.delay]) if release.postponed else release
-        groups.setdefault(key, []).append(delivery)
-    return groups
-
-
 def remaining_ttl(entry: Json, visibility_timeout: float) -> float:
     """Returns the seconds until a just-claimed message expires. It does not depend on the local clock."""
     claimed_at = unix_time(entry["claim_expires_at"]) - visibility_timeout
     return unix_time(entry["expires_at"]) - claimed_at
-
-
-def receipts_of(deliveries: Sequence[Delivery]) -> list[str]:
-    return [delivery.entry["receipt"] for delivery in deliveries]
-
-
-def results_of(deliveries: Sequence[Delivery]) -> list[Json]:
-    return [{"receipt": d.entry["receipt"]} | d.result.fields for d in deliveries if d.result]
-
-
-def ends_retries(delivery: Delivery, error: SpillwayError) -> bool:
-    """The caller waits for a result topic itself, because that may take longer than any period of retries."""
-    if delivery.result and (error.code == RESULT_TOPIC_UNAVAILABLE or is_refusal(error)):
-        return True
-    return is_permanent(error)
-
-
-def log_failures(action: str, errors: Iterable[SpillwayError]) -> None:
-    for text in dict.fromkeys(map(str, errors)):
-        log.warning("%s failed: %s", action, text)
 
 
 def take[T](queue: deque[T], limit: int) -> list[T]:
@@ -537,11 +434,3 @@ def take[T](queue: deque[T], limit: int) -> list[T]:
         while len(taken) < limit:
             taken.append(queue.popleft())
     return taken
-
-
-def chunks[T](items: list[T], size: int) -> list[list[T]]:
-    return [items[start : start + size] for start in range(0, len(items), size)]
-
-
-def clamp(value: float, low: float, high: float) -> float:
-    return min(max(value, low), high)

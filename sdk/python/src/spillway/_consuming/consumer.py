@@ -12,14 +12,14 @@ from typing import Any
 from .._api.api_calls import AsyncClient, Client, require
 from .._handling.attempts import Invoke
 from .._handling.middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware
-from .._handling.outcomes import DeadLetter, Postpone, Retry
+from .._handling.outcomes import FAILURE_GRACE, DeadLetter, Postpone, Retry
 from .._handling.workers import TaskWorkers, ThreadWorkers, Workers
 from .._runtime import start_thread
 from .._values.encoding import validate_seconds, wrong_type
 from .._values.times import to_seconds
 from .claim_size import DEFAULT_MAX_MESSAGES
-from .dispatch import Settings
 from .health import Health
+from .settings import Settings
 from .signals import stop_signals
 from .supervisor import Run, Supervisor
 
@@ -35,7 +35,7 @@ __all__ = [
     "Retry",
 ]
 
-SIGNAL_CHECK_INTERVAL = 0.5
+SIGNAL_CHECK_INTERVAL = FAILURE_GRACE / 2  # a signal must be noticed before the failures that it has caused count
 
 
 @dataclass(kw_only=True)
@@ -47,7 +47,7 @@ class BaseConsumer:
     wait: float | timedelta | None = None
     """The duration of a long poll, up to 20 seconds. The default is 5, or short polls if the deployment asks for it."""
     timeout: float | timedelta | None = None
-    """After this many seconds a handler is cancelled, and its attempt fails."""
+    """After this many seconds a handler is cancelled. Its attempt fails when it has returned."""
     drain_timeout: float | timedelta | None = None
     """How many seconds the running handlers may continue after a stop, before they are cancelled. None is no limit."""
     default_backoff: bool = True
@@ -77,7 +77,7 @@ class BaseConsumer:
     def stop(self) -> None:
         """Tells `run` to wait for the running handlers, release the other claimed messages, and return.
 
-        Any thread or signal handler may call it. The running jobs lose no attempt if the process is killed afterwards.
+        Any thread or signal handler may call it. From then on, no job loses an attempt by a failure or a kill.
         If the server is away, `run` gives up on releases 10 seconds after the last handler has returned, and on acks
         when their claims end or, with a `drain_timeout`, at the same time.
         """
@@ -148,7 +148,8 @@ class BaseThreadedConsumer(BaseConsumer):
     def run(self) -> None:
         """Handles messages until `stop` is called, the server rejects the consumer, or a sealed topic is drained.
 
-        Releases the message and raises TypeError if the handler returns an awaitable or a generator.
+        Releases the message and raises TypeError if the handler returns an awaitable or a generator at its first call.
+        After a graceful stop, it raises TemporaryFolderError or BrokenPoolError if jobs cannot run in this process.
         A KeyboardInterrupt works like `stop`. A second one cancels the handlers, and `run` does not wait for them.
         """
         require_callable(self.handler, self.middleware)

@@ -5,49 +5,38 @@ import math
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from dataclasses import dataclass
-from functools import partial
 
 from .._api.base import BaseClient, ThreadedView, log, names_in, subscription_route
 from .._bodies.downloads import Origin
-from .._handling.attempts import Backoff, Invoke, call_handler, report_failure
+from .._handling.attempts import Backoff, Invoke, call_handler
+from .._handling.cancellation import Stopping
 from .._handling.deliveries import OVERDUE_GRACE, Delivery, WaitingQueue
-from .._handling.isolation import RUNS_ALONE, Member, isolation, wait_a_tick
-from .._handling.outcomes import INTERRUPTED, UNHANDLED, DownloadUnavailableError, NotRunError, Release
+from .._handling.isolation import RUNS_ALONE, Member, isolation
+from .._handling.outcomes import FAILURE_GRACE, DownloadUnavailableError, NotRunError, Release
 from .._handling.progress import flush_progress
 from .._handling.received import Message, receive, receive_inline, remote_body
 from .._handling.results import ResultEncoder
-from .._handling.workers import StoppedError, Workers
+from .._handling.workers import StillRunningError, StoppedError, Workers, pause
 from .._jobs.jobs import JobReference
-from .._runtime import Wakeup, new_lock, start_or_call, start_thread, wait_blocking, wait_in_loop
+from .._runtime import Wakeup, new_lock, start_thread, wait_blocking, wait_in_loop
 from .._telemetry.tracing import Telemetry
 from ..errors import SpillwayError, as_spillway_error, is_permanent
 from ..types import Json
 from .claim_size import ClaimSizer
-from .claims import EXCUSE_INTERVAL, MAX_RECEIPTS, Claimed, Claims, Poll
+from .claims import Claimed, Claims, Poll
+from .failures import Failures
 from .give_back import CHECKS_PER_HORIZON, stale_after, starves_other_keys
 from .health import RequestStatus
 from .poll_schedule import PollSchedule
+from .run_alone import wait_until_alone
+from .settings import Settings
+from .settler import MAX_RECEIPTS
 
 YIELD_INTERVAL = 0.005
 MAX_CHECK_INTERVAL = 0.25
 # How long a claim waits for the last handlers of a batch, in order to carry their acks: normally, and where the
 # deployment announces that requests cost money.
 CLAIM_LINGER, CLAIM_LINGER_METERED = 0.005, 0.1
-
-
-@dataclass
-class Settings:
-    topic: str
-    subscription: str
-    concurrency: int
-    max_messages: int
-    wait: float | None
-    timeout: float | None
-    drain_timeout: float | None
-    default_backoff: bool
-    stack_traces: bool
-    download: bool
 
 
 class Dispatcher:
@@ -68,10 +57,12 @@ class Dispatcher:
         self._status, self._supervisor = status, supervisor
         self._path = subscription_route(settings.topic, settings.subscription)
         self._origin = Origin(client, settings.topic, settings.subscription)
-        self._backoff = Backoff.of(config) if settings.default_backoff else Backoff()
+        backoff = Backoff.of(config) if settings.default_backoff else Backoff()
+        self._failures = Failures(self._path, backoff, settings.stack_traces, self._stop_starting)
         self._telemetry = Telemetry(client, settings.topic, settings.subscription)
         self.claims = Claims(view, self._path, config, status, self._telemetry, self._on_settled, self._on_refused)
         self.stopping = False  # no further claim or handler starts
+        self.stop_event = Stopping()  # tells the handlers so
         self.aborted = False  # the running handlers are cancelled too
         self.error: BaseException | None = None
         self._changed = Wakeup()  # wakes the claim loop
@@ -84,23 +75,30 @@ class Dispatcher:
         self._sizer = ClaimSizer(settings.concurrency, config["visibility_timeout"])
         self._waiting = WaitingQueue()
         self._active: dict[Delivery, float] = {}  # with the monotonic time at which a worker took each
+        self._active_by_id: dict[str, Delivery] = {}  # the earliest delivery of each of their messages
         self._is_claiming = False  # from the start of a claim until its messages have been queued
         self._ended_poll: Poll | None = None
         self._isolated: Delivery | None = None  # set while a delivery of this dispatcher has a turn to run alone
         self._worker_count = 0  # includes the workers that are about to take a delivery
 
-    def stop(self) -> None:
-        """Takes no lock, because a signal handler may call it."""
+    def stop(self, *, excuses: bool = True) -> None:
+        """Takes no lock, because a signal handler may call it. A stop that a job has caused excuses no failure."""
+        if excuses:
+            self.claims.begin_excusing()
         self.stopping = True
+        self.stop_event.announce()
         self._changed.set()
         self._supervisor.set()
 
     def wake(self) -> None:
         self._changed.set()
 
-    def fail(self, error: BaseException) -> None:
+    def fail(self, error: BaseException, *, excuses: bool = True) -> None:
         self.error = self.error or error
-        self.stop()
+        self.stop(excuses=excuses)
+
+    def _stop_starting(self) -> None:
+        self.stop(excuses=False)
 
     def counts(self) -> tuple[int, int]:
         """Returns the numbers of active and waiting messages."""
@@ -127,9 +125,9 @@ class Dispatcher:
                 continue
             self._linger()
             claimed = self._claim(schedule)
-            pause, pause_after = self.claims.announced_pause, self.claims.pause_after
+            announced, pause_after = self.claims.announced_pause, self.claims.pause_after
             more = claimed.more or claimed.needs_slots
-            schedule.record_response(len(claimed.deliveries), more, pause, pause_after, time.monotonic())
+            schedule.record_response(len(claimed.deliveries), more, announced, pause_after, time.monotonic())
             self.claims.is_metered = schedule.is_metered
             self._enqueue(claimed.deliveries)
             if claimed.end:
@@ -144,7 +142,7 @@ class Dispatcher:
     def _needs_messages(self) -> bool:
         """Waiting until no message is ready bounds memory, because the server limits the bytes of each response."""
         concurrency = self._settings.concurrency
-        releases_keep_up = len(self.claims.releases) < concurrency
+        releases_keep_up = not self.claims.has_release_backlog(concurrency)
         with self._lock:
             has_free_slot = not self._waiting.ready and self._worker_count < concurrency
         return has_free_slot and releases_keep_up and not self.claims.results.is_backed_up()
@@ -233,7 +231,19 @@ class Dispatcher:
                 deliveries = []
             self._sizer.delivery_interval = self.claims.delivery_interval
             self._sizer.key_interval = self.claims.key_interval
+            self._free_ended_keys(deliveries)
             self._add_waiting(deliveries)
+
+    def _free_ended_keys(self, deliveries: list[Delivery]) -> None:
+        """A key that comes back with a later message proves that the running one has ended, as by an operator's skip.
+
+        Its handler keeps its slot, but must not hold up the key.
+        """
+        if not (running := {delivery.key: delivery for delivery in self._active if delivery.key}):
+            return
+        for delivery in deliveries:
+            if (holder := running.pop(delivery.key, None)) and delivery.follows(holder):
+                self.claims.release(self._waiting.free_key(holder))
 
     def _add_waiting(self, deliveries: list[Delivery]) -> None:
         self._waiting.add(deliveries)
@@ -253,8 +263,7 @@ class Dispatcher:
             self._supervisor.set()
 
     def _on_refused(self, delivery: Delivery, error: SpillwayError) -> Release:
-        """Fails a message whose result the server has refused."""
-        return report_failure(delivery, error, self._path, self._backoff, stack_traces=False)
+        return self._failures.after_refusal(delivery, error, is_excusing=self.claims.is_excusing)
 
     # Handling
 
@@ -262,8 +271,8 @@ class Dispatcher:
         """Handles deliveries until none is ready."""
         key = b""
         while delivery := self._take_next(key):
-            key = delivery.key
             await self.process(delivery, task)
+            key = delivery.key  # only now, because an active delivery can lose its key
 
     async def process(self, delivery: Delivery, task: asyncio.Task[None] | None) -> None:
         """Handles and settles a delivery that a worker has taken."""
@@ -272,12 +281,14 @@ class Dispatcher:
             error = await self._handle(delivery)
             if delivery.job_cancelled:  # a plain ack frees the place of its key
                 error = delivery.result = None
-            release = None if error is None else self._release_after(delivery, error)
+            release = None if error is None else await self._release_after(delivery, error)
         except GeneratorExit:  # the event loop was closed; the garbage collector must not take the lock
             raise
         except BaseException as fatal:
-            self.fail(fatal)
-            release = UNHANDLED
+            release, _, blames_job = self._failures.after_interrupt(
+                delivery, fatal, is_excusing=self.claims.is_excusing
+            )
+            self.fail(fatal, excuses=not blames_job)
         if release is None and delivery.result and delivery.key:
             await self._store_before_followers(delivery)
         self._finish(delivery, release)
@@ -314,6 +325,8 @@ class Dispatcher:
             self.claims.expire_claims(now)  # logs the cause, which the supervisor has had no time to notice
         with self._lock:
             taken_at = self._active.pop(delivery)
+            if self._active_by_id.get(delivery.entry["id"]) is delivery:
+                del self._active_by_id[delivery.entry["id"]]
             if delivery.started_at:
                 self._sizer.record(now - taken_at, now)
             if not delivery.settled:
@@ -323,6 +336,9 @@ class Dispatcher:
             if delivery is self._isolated:
                 self.claims.flush_acks()  # no claim will carry the ack
 
+    def _is_only_job(self) -> bool:
+        return len(self._active) == 1
+
     def _is_saturated(self) -> bool:
         return self._worker_count == self._settings.concurrency
 
@@ -331,8 +347,7 @@ class Dispatcher:
             self._last_had_result = delivery.result is not None
             self.claims.ack(delivery)
             return
-        self.claims.release([delivery], release)
-        self.claims.release(self._waiting.remove_followers(delivery.key))  # they must not overtake it
+        self.claims.release_failed(delivery, release, self._waiting.remove_followers(delivery.key))
 
     def _take_next(self, finished_key: bytes) -> Delivery | None:
         """Returns a worker's next delivery, or frees its slot."""
@@ -354,6 +369,7 @@ class Dispatcher:
     def _activate(self, delivery: Delivery, now: float) -> None:
         """Begins an isolation under the lock, so that the claim loop cannot send another claim first."""
         self._active[delivery] = now
+        self._active_by_id.setdefault(delivery.entry["id"], delivery)
         if delivery.runs_alone and not self.stopping and isolation.acquire(delivery, self._member.family):
             self._isolated = delivery
 
@@ -370,6 +386,8 @@ class Dispatcher:
         """Runs the handler, and returns the error that prevents the message's ack, if any."""
         if isolation.excludes(delivery, self._member.family) or not self._may_start(delivery):
             return StoppedError()
+        if self._active_by_id.get(delivery.entry["id"]) is not delivery:
+            return StillRunningError()
         if delivery is self._isolated and not await self._wait_until_alone(delivery):
             return StoppedError()
         try:
@@ -380,8 +398,11 @@ class Dispatcher:
         if "reference" in delivery.entry and not self._may_start(delivery):  # a download takes time
             return StoppedError()
         message.topic, message.subscription = self._settings.topic, self._settings.subscription
+        message._stopping = self.stop_event
         delivery.started_at = time.monotonic()
         error = await call_handler(delivery, message, self._invoke, self._telemetry, self._new_encoder)
+        if not isinstance(error, NotRunError):
+            self._failures.has_run_a_handler = True
         if error is not None:
             return error
         # A handler that knew of its cancellation may have returned without doing its work.
@@ -419,19 +440,16 @@ class Dispatcher:
         finally:
             delivery.download = None
 
-    def _release_after(self, delivery: Delivery, error: BaseException) -> Release:
-        """Reports why a message is not acknowledged, and returns how to release it."""
-        if isinstance(error, NotRunError):  # every message would fail the same way
-            self.fail(error)
-            return UNHANDLED
-        if isinstance(error, StoppedError) or delivery.settled or delivery.job_cancelled:
-            return UNHANDLED
-        if self.aborted and not delivery.timeout_error:
-            return INTERRUPTED if delivery.started_at else UNHANDLED
-        if delivery.lost:
-            log.warning("message %s was abandoned, because its claim was lost", delivery.entry["id"])
-            return UNHANDLED
-        return report_failure(delivery, error, self._path, self._backoff, self._settings.stack_traces)
+    async def _release_after(self, delivery: Delivery, error: BaseException) -> Release:
+        """Reports why a message is not acknowledged, ends the consumer if necessary, and returns the release."""
+        release, fatal, blames_job = self._failures.decide(
+            delivery, error, is_alone=self._is_only_job(), is_excusing=self.claims.is_excusing, is_aborted=self.aborted
+        )
+        if blames_job:  # unless that turns out to be the effect of a signal, after which `run` must not raise
+            await pause(FAILURE_GRACE, in_loop=delivery.task is not None)
+        if fatal and not (blames_job and self.claims.is_excusing):
+            self.fail(fatal, excuses=not blames_job)
+        return release
 
     # Running a message alone
 
@@ -443,21 +461,8 @@ class Dispatcher:
         return isolation.is_paused(self._member.family)
 
     async def _wait_until_alone(self, delivery: Delivery) -> bool:
-        """Returns False if the message must not start any more. Its claim is extended meanwhile."""
         log.warning(RUNS_ALONE, delivery.entry["id"], names_in(self._path))
-        excuse_at, is_alone = time.monotonic() + EXCUSE_INTERVAL, False
-        while True:
-            is_alone = is_alone or isolation.try_start(delivery, self._client._warn)
-            # A crash during the wait must not use up its last attempt, but one after its start must.
-            excused = not is_alone and time.monotonic() >= excuse_at
-            if delivery.excused is not excused:
-                sending = start_or_call(partial(self.claims.set_excuse, [delivery], excused=excused))
-                await (wait_in_loop if delivery.task else wait_blocking)(sending, None)
-            if is_alone and delivery.excused is False:
-                return True
-            await wait_a_tick(in_loop=delivery.task is not None)
-            if not isolation.has_turn(delivery) or not self._may_start(delivery):
-                return False
+        return await wait_until_alone(delivery, self.claims, self._may_start, self._client._warn)
 
     def _make_way(self, holder: Delivery) -> bool:
         """Also waits for open claims, acks and releases, because a crash would cost their messages a delivery."""
@@ -516,17 +521,13 @@ class Dispatcher:
         return interval
 
     def _time_out(self, delivery: Delivery, overdue: float) -> None:
-        """An overdue handler keeps its slot until it returns. It keeps its claim only to preserve a key's order."""
+        """The handler keeps its slot and its claim until it returns, or its job would start again beside it."""
         if not delivery.timeout_error:
             log.warning("the handler of message %s has exceeded its timeout", delivery.entry["id"])
+            delivery.is_to_blame = not self.claims.is_excusing
             delivery.timeout_error = TimeoutError(f"the handler exceeded its timeout of {self._settings.timeout:g} s")
-            return
-        if delivery.key or delivery.lost or overdue < min(OVERDUE_GRACE, self.claims.visibility_timeout):
-            return
-        release = self._release_after(delivery, delivery.timeout_error)
-        with self._lock:
-            if not delivery.settled:
-                self._settle(delivery, release)
+        elif overdue >= min(OVERDUE_GRACE, self.claims.visibility_timeout):
+            delivery.is_past_grace = True
 
     def _give_back(self, now: float) -> None:
         starting_soon = self._starting_soon(now)

@@ -71,7 +71,7 @@ class PooledDispatcher(Dispatcher):
     _was_full = _needs_slots = False
     _claim_duration = 0.0
 
-    def join(self, pool: Pool, share: Share, on_failure: Callable[[BaseException], None]) -> None:
+    def join(self, pool: Pool, share: Share, on_failure: Callable[[BaseException, bool], None]) -> None:
         """Must be called before the dispatcher runs."""
         self._pool, self._share, self._on_failure, self._lock = pool, share, on_failure, pool.lock
         self._member = self._member._replace(family=pool)
@@ -80,9 +80,13 @@ class PooledDispatcher(Dispatcher):
             self._sizer.slots = share.max_slots
             pool.dispatchers[share] = self
 
-    def fail(self, error: BaseException) -> None:
-        super().fail(error)
-        self._on_failure(error)
+    def fail(self, error: BaseException, *, excuses: bool = True) -> None:
+        super().fail(error, excuses=excuses)
+        self._on_failure(error, excuses)
+
+    def _stop_starting(self) -> None:
+        self._pool.stopping = True
+        super()._stop_starting()
 
     def take(self, now: float) -> Delivery:
         """Passes the first ready delivery to a worker, which holds the lock."""
@@ -120,7 +124,7 @@ class PooledDispatcher(Dispatcher):
             if self._must_not_poll():  # it soon competes for a slot instead, and claims when it has won one
                 self._share.assume_backlog_by(time.monotonic() + self._sizer.horizon)
                 return False
-            return len(self.claims.releases) < self._settings.concurrency
+            return not self.claims.has_release_backlog(self._settings.concurrency)
 
     def _must_not_poll(self) -> bool:
         return needs_free_slot(self._sizer) and not self._free_slots()
@@ -169,6 +173,9 @@ class PooledDispatcher(Dispatcher):
             self._share.clear_backlog()
         self._waiting.add(deliveries)
         self._pool.schedule(time.monotonic())
+
+    def _is_only_job(self) -> bool:
+        return self._pool.scheduler.free == self._settings.concurrency - 1
 
     def _is_saturated(self) -> bool:
         return not self._pool.scheduler.free

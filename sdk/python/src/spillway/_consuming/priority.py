@@ -13,9 +13,10 @@ from .._runtime import Wakeup, start_thread
 from .._values.encoding import wrong_type
 from ..types import Json
 from .consumer import AsyncHandler, AsyncMiddleware, BaseAsyncConsumer, BaseThreadedConsumer, Handler, Middleware
-from .dispatch import Dispatcher, Settings
+from .dispatch import Dispatcher
 from .health import Health
 from .pool import Pool, PooledDispatcher
+from .settings import Settings
 from .slots import Share, SlotScheduler
 from .supervisor import Supervisor
 
@@ -137,16 +138,18 @@ class PriorityRun:
         if self._error:
             raise self._error
 
-    def fail(self, settings: Settings, error: BaseException) -> None:
-        if isinstance(error, Exception):
-            error = SourceError(settings.topic, settings.subscription, error)
-        self._error = self._error or error
-        self.stop()
+    def fail(self, settings: Settings, error: BaseException, excuses: bool = True) -> None:
+        if self._error:
+            return
+        self._error = (
+            SourceError(settings.topic, settings.subscription, error) if isinstance(error, Exception) else error
+        )
+        self.stop(excuses=excuses)
 
-    def stop(self) -> None:
+    def stop(self, *, excuses: bool = True) -> None:
         self.pool.stopping = True
         for supervisor in self._supervisors:
-            supervisor.stop()
+            supervisor.stop(excuses=excuses)
         self._wakeup.set()
 
     def abort(self) -> None:

@@ -17,8 +17,9 @@ from .._handling.workers import StoppedError, Workers
 from .._runtime import Wakeup, run_blocking, start_thread
 from ..errors import SpillwayError, new_error
 from ..types import Json
-from .dispatch import Dispatcher, Settings
+from .dispatch import Dispatcher
 from .health import Health, RequestStatus, State
+from .settings import Settings
 
 STOP_TIMEOUT = 10  # how long a consumer that stops keeps trying to acknowledge and release its messages
 CANCEL_GRACE = 2  # how long a stop waits for the handlers that it has cancelled
@@ -63,11 +64,11 @@ class Supervisor:
         finally:
             self._ended = True
 
-    def stop(self) -> None:
+    def stop(self, *, excuses: bool = True) -> None:
         """Starts no further handler, and lets the running ones finish."""
         self._stopping = True
         if self._dispatcher:
-            self._dispatcher.stop()
+            self._dispatcher.stop(excuses=excuses)
         self._wakeup.set()
 
     def abort(self) -> None:
@@ -143,6 +144,7 @@ class Supervisor:
             while not dispatcher.stopping:
                 next_check = dispatcher.check()
                 self._wakeup.wait(next_check)
+            dispatcher.stop_event.set()
             dispatcher.release_waiting()
             claims.reporter.hurry()
             start_loop(dispatcher, claims.excuse_loop)

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -13,7 +14,7 @@ from .._telemetry.tracing import Telemetry
 from ..errors import JobCancelledError, new_error
 from ..types import Json
 from .cancellation import handled_message
-from .deliveries import JOBS, RESULTS, Delivery, Reports
+from .deliveries import JOBS, RESULTS, Delivery
 from .outcomes import (
     NOT_DOWNLOADED,
     DeadLetter,
@@ -51,8 +52,8 @@ async def call_handler(
     A result is encoded before the message's temporary file is removed, because it may be that file.
     """
     delivery.message = message
-    if delivery.reporter:
-        message._report = partial(report_progress, delivery.reporter, delivery, os.getpid())
+    if JOBS in delivery.features:
+        message._report = partial(report_progress, delivery, os.getpid())
     token = handled_message.set(message)
     try:
         if scope := telemetry.processing(message):
@@ -61,8 +62,9 @@ async def call_handler(
         else:
             await invoke_in_time(delivery, message, invoke, new_encoder)
     except BaseException as error:
-        if delivery.task and not isinstance(error, Exception | asyncio.CancelledError | SystemExit):
-            raise  # in an event loop, a KeyboardInterrupt is not the handler's failure, and ends the run
+        delivery.ended_at = time.monotonic()
+        if delivery.task and ends_task(delivery.task, error):
+            raise
         if message._remote and unwrap(error) is message._remote.outage:
             return DownloadUnavailableError(message._remote.outage)
         return error
@@ -77,10 +79,20 @@ async def call_handler(
     return None
 
 
-def report_progress(reporter: Reports, delivery: Delivery, process: int, value: bytes) -> None:
+def ends_task(task: asyncio.Task[None], error: BaseException) -> bool:
+    """Returns whether an error may come from outside the handler: from Ctrl-C, or from closing its coroutine."""
+    if isinstance(error, GeneratorExit):
+        return asyncio.current_task(task.get_loop()) is not task
+    return isinstance(error, KeyboardInterrupt)
+
+
+def report_progress(delivery: Delivery, process: int, value: bytes) -> None:
     if process != os.getpid():  # a forked process has no thread that would send it
         raise new_error("unsupported", OTHER_PROCESS)
-    reporter.report(delivery, value)
+    if delivery.reporter:
+        delivery.reporter.report(delivery, value)
+    else:  # only the response to a trigger can carry it
+        delivery.progress = value
 
 
 async def invoke_in_time(delivery: Delivery, message: Message, invoke: Invoke, new_encoder: NewEncoder) -> None:
@@ -111,7 +123,7 @@ async def encode_result(delivery: Delivery, returned: object, encoder: ResultEnc
 
 
 def report_failure(
-    delivery: Delivery, error: BaseException, path: str, backoff: Backoff, stack_traces: bool
+    delivery: Delivery, error: BaseException, path: str, backoff: Backoff, stack_traces: bool, *, is_excused: bool
 ) -> Release:
     """Logs why a message of the subscription at `path` is not acknowledged, and returns how to release it."""
     message_id, attempt = delivery.entry["id"], delivery.entry["attempt"]
@@ -125,6 +137,8 @@ def report_failure(
     trace = Trace.of(error)
     if stack_traces:
         release = release._replace(stack_trace=trace.shortened())
+    if is_excused:
+        release = release.excused()
     outcome = release.describe(delivery.entry.get("last_attempt", False))
     text = "message %s (%s) failed in attempt %d: %s; %s"
     arguments = message_id, names_in(path), attempt, release.reason, outcome

@@ -15,7 +15,7 @@ from .received import Message
 if TYPE_CHECKING:
     from .results import EncodedResult, ResultEncoder
 
-OVERDUE_GRACE = 5  # how long a cancelled handler may take to return, before the consumer continues without it
+OVERDUE_GRACE = 5  # how long a cancelled handler may take to return, before it counts as hung
 RESULTS, JOBS, CANCEL_POLL = "results", "jobs", "cancel-poll"  # the features that the server announces
 
 
@@ -25,6 +25,8 @@ class Reports(Protocol):
     def report(self, delivery: Delivery, value: bytes) -> None: ...
 
     def hurry(self) -> None: ...
+
+    def wait_for_older(self, deliveries: Sequence[Delivery], cutoff: float) -> None: ...
 
     def flush(self, deliveries: Iterable[Delivery], cutoff: float) -> None: ...
 
@@ -40,6 +42,7 @@ class Delivery:
     expires: float | None  # when the message's time to live ends
     features: frozenset[str] = frozenset()
     reporter: Reports | None = None  # set in a job queue
+    progress: bytes | None = None  # the latest value as JSON, until the server has stored it
     job_cancelled: bool = False  # the server has said so; the claim is kept until the handler has returned
     download: RemoteBody | None = None  # set while a consumer downloads the body for the handler
     lost: bool = False
@@ -48,9 +51,13 @@ class Delivery:
     succeeded: bool = False  # that was an ack
     excused: bool | None = False  # whether the server would not count its expiry; None after a request has failed
     started_at: float = 0  # when the handler started
+    ended_at: float = 0  # when it raised an error
     cancelled_at: float | None = None
     cancellation: Cancellation | None = None  # set when the handler is cancelled
     timeout_error: TimeoutError | None = None
+    is_to_blame: bool = False  # no stop excuses its failure, because it has exceeded its timeout before that
+    is_past_grace: bool = False  # its handler ignores its timeout
+    was_reported_overdue: bool = False
     message: Message | None = None  # set while the handler runs
     task: asyncio.Task[None] | None = None  # the task that runs the handler, with asyncio
     encoder: ResultEncoder | None = None  # set once the handler has returned a Result
@@ -59,6 +66,20 @@ class Delivery:
     @property
     def runs_alone(self) -> bool:
         return bool(self.entry.get("run_alone"))
+
+    @property
+    def last_progress(self) -> bytes | None:
+        """The value that has to travel with the ack."""
+        return None if self.job_cancelled else self.progress
+
+    def follows(self, claimed_before: Delivery) -> bool:
+        """Returns whether this message comes after one of its key. An earlier one returns if its ack came too late.
+
+        A key moves on to another segment only when its messages in the previous one have ended.
+        """
+        segment, _, offset = self.entry["id"].rpartition("-")
+        other_segment, _, other_offset = claimed_before.entry["id"].rpartition("-")
+        return bool(segment != other_segment or int(offset) > int(other_offset))
 
     def has_seen_cancellation(self) -> bool:
         return self.cancellation is not None and self.cancellation.was_seen
@@ -141,6 +162,12 @@ class WaitingQueue:
         removed = list(self._followers[key])
         self._followers[key].clear()
         return removed
+
+    def free_key(self, running: Delivery) -> list[Delivery]:
+        """Takes the key from a running handler whose message has ended, and removes its followers."""
+        followers = self._followers.pop(running.key)
+        running.key = b""
+        return list(followers)
 
     def remove_ready(self, keep: int = 0) -> list[Delivery]:
         """Removes the ready deliveries after the first `keep`, with their followers."""

@@ -4,7 +4,6 @@ The server marks such a message with `run_alone` on its last delivery. If it kil
 may lose a delivery, and no other message may kill the process while it runs.
 """
 
-import asyncio
 import os
 import time
 from collections.abc import Callable, Iterable
@@ -13,6 +12,7 @@ from typing import NamedTuple
 
 from .._runtime import new_lock
 from .deliveries import Delivery
+from .workers import pause
 
 ISOLATION_TICK = 0.02  # between the checks of a message that waits to be alone
 # How many seconds a message waits for the handlers of unrelated consumers, and then keeps those consumers paused.
@@ -133,10 +133,7 @@ def make_way(members: Iterable[Member], delivery: Delivery) -> bool:
 
 
 async def wait_a_tick(*, in_loop: bool) -> None:
-    if in_loop:
-        await asyncio.sleep(ISOLATION_TICK)
-    else:
-        time.sleep(ISOLATION_TICK)
+    await pause(ISOLATION_TICK, in_loop=in_loop)
 
 
 isolation = Isolation()

@@ -23,6 +23,10 @@ MAX_STACK_TRACE_BYTES = 4096
 REASON_POSTPONED = "postponed by the handler"  # tells the server's diagnosis that the message has not failed
 REASON_INTERRUPTED = "interrupted by a stop"  # the server reports a message that keeps getting it
 LAST_ATTEMPT = "that was the last attempt, moving it to the dead-letter topic"
+EXCUSED = "that does not use up an attempt, because the worker is stopping"
+# A signal to all processes of a service can end a handler's child before the worker itself has seen it. So a failure
+# counts only if no stop has begun this many seconds later.
+FAILURE_GRACE = 0.1
 CALLING_MODULES = ("spillway.", "asyncio.", "concurrent.futures.")
 
 
@@ -73,16 +77,31 @@ class Release(NamedTuple):
     reason: str | None = None  # None for a message that no handler has failed, whose delivery does not count
     dead_letter: bool = False  # `delay` then applies only if the server refuses the move
     stack_trace: str | None = None
-    postponed: bool = False
-    interrupted: bool = False
+    is_excused: bool = False  # the delivery does not count, although it has a reason
+    is_delay_requested: bool = False
+    expires: bool = False  # the claim is made to expire instead, which the server takes for a crash
+
+    @property
+    def counts(self) -> bool:
+        return self.reason is not None and not self.is_excused
+
+    @property
+    def postponed(self) -> bool:
+        return self.is_excused and self.reason == REASON_POSTPONED
+
+    @property
+    def can_be_excused(self) -> bool:
+        return self.counts and not self.dead_letter
+
+    def excused(self) -> Release:
+        """Returns what applies instead if the worker has begun to stop."""
+        if not self.can_be_excused:
+            return self
+        return Release(self.delay if self.is_delay_requested else 0, self.reason, is_excused=True)
 
     def fields(self) -> Json:
-        if self.postponed:
-            return {"delay": self.delay, "count_delivery": False, "reason": REASON_POSTPONED}
-        if self.interrupted:
-            return {"delay": self.delay, "count_delivery": False, "reason": REASON_INTERRUPTED}
-        if self.reason is None:
-            return {"delay": self.delay, "count_delivery": False}
+        if not self.counts:
+            return {"delay": self.delay, "count_delivery": False} | ({"reason": self.reason} if self.reason else {})
         delay = None if self.dead_letter else self.delay
         fields: Json = {"reason": self.reason, "delay": delay, "dead_letter": self.dead_letter}
         if self.stack_trace:
@@ -90,6 +109,8 @@ class Release(NamedTuple):
         return fields
 
     def describe(self, last_attempt: bool) -> str:
+        if not self.counts:
+            return EXCUSED
         if last_attempt:
             return LAST_ATTEMPT
         if self.dead_letter:
@@ -98,17 +119,19 @@ class Release(NamedTuple):
         return f"releasing it for a retry {when}"
 
 
-UNHANDLED, NOT_DOWNLOADED, INTERRUPTED = Release(delay=0), Release(delay=1), Release(delay=0, interrupted=True)
+UNHANDLED, NOT_DOWNLOADED = Release(delay=0), Release(delay=1)
+INTERRUPTED = Release(0, REASON_INTERRUPTED, is_excused=True)
 
 
 def release_for(raised: BaseException, attempt: int, default_backoff: bool, jitter: float = 0) -> Release:
     """Returns the release of a message whose handler has raised an exception."""
     error = unwrap(raised)
     if isinstance(error, Postpone):
-        return Release(error.after, postponed=True)
+        return Release(error.after, REASON_POSTPONED, is_excused=True)
     backoff = default_delay(attempt, jitter) if default_backoff else None
-    delay = retry_delay(error.after, backoff) if isinstance(error, Retry) else backoff
-    return Release(delay, reason_of(error), isinstance(error, DeadLetter))
+    if isinstance(error, Retry) and (delay := retry_delay(error.after)) is not None:
+        return Release(delay, reason_of(error), is_delay_requested=True)
+    return Release(backoff, reason_of(error), isinstance(error, DeadLetter))
 
 
 def default_delay(attempt: int, jitter: float) -> float:
@@ -117,11 +140,11 @@ def default_delay(attempt: int, jitter: float) -> float:
     return delay * (1 - jitter * random.randrange(JITTER_STEPS) / JITTER_STEPS) if jitter else delay
 
 
-def retry_delay(after: object, backoff: float | None) -> float | None:
-    """Returns the delay of a Retry, or the backoff if that is not valid."""
+def retry_delay(after: object) -> float | None:
+    """Returns the delay of a Retry, or None if it is not valid."""
     if isinstance(after, bool) or not isinstance(after, int | float) or not 0 <= after <= sys.float_info.max:
         log.error("the backoff applies, because the delay of Retry is not a finite number of seconds of at least 0")
-        return backoff
+        return None
     return after
 
 
@@ -158,6 +181,11 @@ def unwrap(error: BaseException) -> BaseException:
 
 def is_failure(error: BaseException) -> bool:
     return not isinstance(unwrap(error), Postpone)
+
+
+def is_request(error: BaseException) -> bool:
+    """Returns whether a handler has asked for its message's outcome."""
+    return isinstance(unwrap(error), Retry | Postpone | DeadLetter)
 
 
 def is_dead_letter(error: BaseException, last_attempt: bool) -> bool:

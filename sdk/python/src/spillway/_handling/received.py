@@ -12,18 +12,11 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from .._api.base import BaseClient
-from .._bodies.bodies import (
-    COPY_BYTES,
-    Spool,
-    download,
-    download_to_memory,
-    download_to_spool,
-    replacing,
-    writer,
-)
+from .._bodies.bodies import Spool, download, download_to_file, download_to_memory, replacing
 from .._bodies.downloads import Origin, RemoteBody
 from .._bodies.streams import AsyncReader, Stream, StreamReader
 from .._bodies.temporary import temporary_folders
+from .._bodies.temporary_files import COPY_BYTES, Usage, diagnosing, new_file, writer, writing
 from .._bodies.transfers import Transfer
 from .._jobs.jobs import JobReference, StartedJob
 from .._reading.positions import PagePositions
@@ -221,20 +214,31 @@ class Message:
         with vars(self).setdefault("_path_lock", new_lock()):
             if self._path:
                 return self._path
-            folder, remove = temporary_folders.create(self)
             media_type = (self.content_type or "").partition(";")[0].strip()
-            path = folder / f"body{mimetypes.guess_extension(media_type) or ''}"  # some tools go by the extension
-            try:
-                if transfer and isinstance(content := self._content, RemoteBody):
-                    self._content = download_to_spool(content, transfer, path.open("x+b"))
-                elif not (isinstance(self._content, Spool) and self._content.link(path)):
-                    with self.open() as body, path.open("xb") as file:
-                        shutil.copyfileobj(body, file, COPY_BYTES)
-            except BaseException:
-                remove()
-                raise
-            self._path, self._remove_path = path, remove
-            return path
+            name = f"body{mimetypes.guess_extension(media_type) or ''}"  # some tools go by the extension
+            with diagnosing(self.size) as usage:
+                with writing(is_creating=True):
+                    folder, remove = temporary_folders.create(self, on_removed=usage.end)
+                try:
+                    self._write_path(folder / name, transfer, usage)
+                except BaseException:
+                    remove()
+                    raise
+            self._path, self._remove_path = folder / name, remove
+            return self._path
+
+    def _write_path(self, path: Path, transfer: Transfer | None, usage: Usage) -> None:
+        content = self._content
+        if transfer and isinstance(content, RemoteBody):
+            with new_file(path) as file:
+                download_to_file(content, transfer, file)
+            self._content = Spool(file, Usage(self.size))
+        elif not (isinstance(content, Spool) and content.link(path)):
+            with new_file(path) as file, self.open() as body, writing():
+                shutil.copyfileobj(body, file, COPY_BYTES)
+            file.close()
+            return
+        usage.end()  # the path is only another name of the spool's file
 
     def _save(self, path: Path, transfer: Transfer | None) -> None:
         with replacing(path) as file:

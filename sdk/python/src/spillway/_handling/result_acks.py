@@ -1,4 +1,4 @@
-"""A consumer's acks that have results. No claim carries them, and they wait while the result topic is unavailable."""
+"""A consumer's acks with a result or progress. No claim carries them, and they may wait for the result topic."""
 
 import time
 from collections.abc import Callable
@@ -14,6 +14,7 @@ from .deliveries import Delivery
 ENDED_CODES = ("claim_lost", "result_unconfirmed")
 LOST_CODES = (*ENDED_CODES, "message_not_found", "segment_not_found", "subscription_not_found", "topic_not_found")
 REQUEST_BYTES = 4 << 20  # a request, or the response to a trigger, must fit into Lambda's limit
+PROGRESS_OVERHEAD = 256  # covers the field names and the receipts of a value
 MAX_UPLOADED_RESULTS = 100  # in one request
 # A consumer claims no messages while this many results, or this many bytes, are not yet stored.
 MAX_UNSENT, MAX_UNSENT_BYTES = 2000, 16 << 20
@@ -167,18 +168,25 @@ def result_size(delivery: Delivery) -> int:
     return delivery.result.size if delivery.result else 0
 
 
+def ack_size(delivery: Delivery) -> int:
+    progress = delivery.last_progress
+    # API Gateway encodes a request again for Lambda, which at most doubles JSON.
+    return result_size(delivery) + (PROGRESS_OVERHEAD + 2 * len(progress) if progress else 0)
+
+
 def split_by_size(deliveries: list[Delivery], max_bytes: int) -> list[list[Delivery]]:
-    """Splits acks into requests whose results are within the limits. A single result may exceed `max_bytes`."""
+    """Splits acks into requests whose results and progress are within the limits. A single one may be larger."""
     requests: list[list[Delivery]] = [[]]
     size = uploaded = 0
     for delivery in deliveries:
-        if result := delivery.result:
-            fits = size + result.size <= max_bytes and uploaded + result.is_uploaded <= MAX_UPLOADED_RESULTS
+        if added := ack_size(delivery):
+            is_uploaded = bool(delivery.result and delivery.result.is_uploaded)
+            fits = size + added <= max_bytes and uploaded + is_uploaded <= MAX_UPLOADED_RESULTS
             if requests[-1] and not fits:
                 requests.append([])
                 size = uploaded = 0
-            size += result.size
-            uploaded += result.is_uploaded
+            size += added
+            uploaded += is_uploaded
         requests[-1].append(delivery)
     return requests
 

@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import queue
+import time
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import suppress
@@ -16,6 +17,17 @@ Worker = Callable[[asyncio.Task[None] | None], Work[None]]  # receives the task 
 
 class StoppedError(Exception):
     """The consumer stopped before the work was done."""
+
+
+class StillRunningError(Exception):
+    """A message has been delivered again while the handler of its earlier delivery runs."""
+
+
+async def pause(seconds: float, *, in_loop: bool) -> None:
+    if in_loop:
+        await asyncio.sleep(seconds)
+    else:
+        time.sleep(seconds)
 
 
 class Workers(Protocol):

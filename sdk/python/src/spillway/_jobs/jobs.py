@@ -24,7 +24,7 @@ from ..types import Json
 
 MAX_CLAIM = 12 * 3600
 START_TIMEOUT = 5  # of each attempt; short, because a connection may have died while Lambda had frozen the process
-WITHDRAWAL_TIME = 5  # how long an excused claim outlasts its job's timeout, so that the excuse can still be withdrawn
+EXCUSE_TIMEOUT = 5
 MAX_JOB_TIMEOUT = 12 * 3600
 
 
@@ -83,7 +83,7 @@ class StartedJob:
         with self._lock:
             if self.excused is excused:
                 return
-            left = self.claim_ends - time.monotonic() + (WITHDRAWAL_TIME if excused else 0)
+            left = self.claim_ends - time.monotonic()
             request = {
                 "receipts": [self.reference.receipt],
                 "visibility_timeout": min(max(left, 1), MAX_JOB_TIMEOUT),
@@ -91,7 +91,7 @@ class StartedJob:
             }
             path = f"{subscription_route(self.reference.topic, self.reference.subscription)}/extend"
             try:
-                only_result(run_blocking(self.client._attempt(Call("POST", path, request, WITHDRAWAL_TIME)))[0])
+                only_result(run_blocking(self.client._attempt(Call("POST", path, request, EXCUSE_TIMEOUT)))[0])
                 self.excused = excused
             except Exception as error:
                 self.excused = excused if is_permanent(as_spillway_error(error)) else None

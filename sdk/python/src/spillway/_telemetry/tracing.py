@@ -77,7 +77,7 @@ class Telemetry:
             handled.reset(token)
             if meters := self._instruments:
                 attributes = self._attributes("process", failure)
-                if failure and is_dead_letter(failure, message.last_attempt):
+                if failure and is_dead_letter(failure, message.last_attempt and not message._stopping):
                     attributes[DEAD_LETTER] = True
                 meters.process_duration.record(time.monotonic() - started, attributes)
 
@@ -95,7 +95,7 @@ class Telemetry:
         except BaseException as error:
             if is_failure(error) and not message.job_cancelled:
                 record_failure(span, error)
-                if is_dead_letter(error, message.last_attempt):
+                if is_dead_letter(error, message.last_attempt and not message._stopping):
                     span.set_attribute(DEAD_LETTER, True)
             raise
         finally:

@@ -11,8 +11,9 @@ from typing import NamedTuple
 from .._bodies.bodies import download
 from .._bodies.downloads import Origin, RemoteBody
 from .._handling.attempts import Invoke, NewEncoder, call_handler
-from .._handling.deliveries import JOBS, Delivery
-from .._handling.outcomes import DownloadUnavailableError, completed
+from .._handling.cancellation import Stopping
+from .._handling.deliveries import Delivery
+from .._handling.outcomes import DownloadUnavailableError, completed, is_request
 from .._handling.received import Message, receive
 from .._handling.workers import StoppedError
 from .._jobs.jobs import StartedJob
@@ -43,13 +44,13 @@ class Deadline(NamedTuple):
 class HandlerCall:
     """The handler runs in the thread or task that calls `run`. Any thread may call the other methods."""
 
-    def __init__(self, record: Record, deadline: Deadline) -> None:
+    def __init__(self, record: Record, deadline: Deadline, stopping: Stopping) -> None:
         key = bytes_of(record.entry, "key") if record.is_ordered else b""
         self.delivery = Delivery(record.entry, key, time.monotonic(), math.inf, None, record.features)
         self.record = record
         self.job: StartedJob | None = None
         self.on_overdue: Callable[[BaseException], object] | None = None  # called once, at `deadline.abandon_at`
-        self._deadline = deadline
+        self._deadline, self._stopping = deadline, stopping
         self._stopped = False
         self._lock = new_lock()  # guards the cancellation
 
@@ -74,14 +75,14 @@ class HandlerCall:
             is_outage = isinstance(failure, SpillwayError) and failure.retryable
             return DownloadUnavailableError(failure) if is_outage else failure
         message.topic, message.subscription = self.record.topic, self.record.subscription
-        message._job = self.job
-        if JOBS in delivery.features and not delivery.reporter:
-            message._report = f"progress needs {SET_ADDRESS}"
+        message._job, message._stopping = self.job, self._stopping
         invoke = partial(self._invoke, invoke, wait_for, lazy)
+        delivery.started_at = time.monotonic()
         error = await call_handler(delivery, message, invoke, telemetry, new_encoder)
         # A cancelled handler may have returned without doing its work.
         was_interrupted = delivery.cancelled_at is not None or isinstance(error, StoppedError | asyncio.CancelledError)
-        return StoppedError() if self._stopped and was_interrupted and not delivery.timeout_error else error
+        is_decided = delivery.timeout_error or (error is not None and is_request(error))
+        return StoppedError() if self._stopped and was_interrupted and not is_decided else error
 
     async def _invoke(self, invoke: Invoke, wait_for: Wait, lazy: bool, message: Message) -> object:
         """The download is a part of the call, so that a cancellation ends it too."""
@@ -127,6 +128,7 @@ class HandlerCall:
             if not error:
                 return min(self._deadline.cancel_at, self._claim_ends())
             with self._lock:
+                self.delivery.is_to_blame = not self._stopping
                 self.delivery.timeout_error = error
                 self.delivery.cancel(now)
         if not self.on_overdue or not self.delivery.timeout_error:

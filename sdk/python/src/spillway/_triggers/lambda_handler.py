@@ -6,9 +6,10 @@ import weakref
 
 from .._runtime import Work, run_blocking
 from ..types import Json
+from .batch_run import BatchRun
 from .events import parse_event
 from .handler_calls import Deadline
-from .target import BatchRun, JobRun, Target
+from .target import JobRun, Target
 
 
 class LambdaHandler(Target):
@@ -23,7 +24,7 @@ class LambdaHandler(Target):
         self._local = threading.local()
 
     def __call__(self, event: object, context: object = None) -> Json:
-        """Handles an event, and returns its `batchItemFailures`, and `spillwayResults` if there are any.
+        """Handles an event, and returns its `batchItemFailures`, with any results, releases and progress.
 
         Raises InvalidEventError for any other event, and SpillwayError if a job cannot be started or settled.
         """

@@ -1,4 +1,4 @@
-"""What LambdaHandler and Webhook share: running a synchronous trigger's batch, or an asynchronous trigger's job."""
+"""What LambdaHandler and Webhook share: their options, and running an asynchronous trigger's job."""
 
 import inspect
 import math
@@ -15,40 +15,37 @@ from typing import Any
 from .._api.base import ThreadedView, backoff_delays, log, names_in, subscription_route
 from .._api.environment import environment_endpoint
 from .._bodies.downloads import Origin
-from .._bodies.sources import INLINE_BYTES
-from .._consuming.claims import EXCUSE_INTERVAL, Settler
+from .._consuming.claims import EXCUSE_INTERVAL
 from .._consuming.health import RequestStatus
+from .._consuming.settler import Settler
 from .._handling.attempts import Backoff, Invoke, NewEncoder, report_failure
+from .._handling.cancellation import Stopping
 from .._handling.deliveries import JOBS, Delivery
 from .._handling.isolation import ISOLATION_TICK, RUNS_ALONE, isolation, wait_a_tick
 from .._handling.middleware import AsyncChain, AsyncMiddleware, Chain, Handler, Middleware
 from .._handling.outcomes import (
     INTERRUPTED,
-    LAST_ATTEMPT,
     UNHANDLED,
     DeadLetter,
     Postpone,
     Release,
-    Retry,
     reason_of,
     unwrap,
 )
 from .._handling.progress import Reporter, flush_progress
-from .._handling.result_acks import ENDED_CODES, REQUEST_BYTES, is_refusal, result_size, warn_blocked
-from .._handling.results import EncodedResult, ResultEncoder
-from .._handling.workers import StoppedError
+from .._handling.result_acks import ENDED_CODES, is_refusal, warn_blocked
+from .._handling.results import ResultEncoder
+from .._handling.troubles import GIVE_BACK_DELAY, STILL_RUNNING, FolderTroubles, broke_before, broken_pools
+from .._handling.workers import StillRunningError, StoppedError
 from .._jobs.jobs import JobReference, StartedJob, start_job
 from .._runtime import new_lock, start_or_call, wait_blocking, wait_in_loop
 from .._telemetry.tracing import Telemetry
 from .._values.encoding import wrong_type
 from ..client import AsyncClient, Client
 from ..errors import RESULT_TOPIC_UNAVAILABLE, SpillwayError, new_error
-from ..types import Json
 from .events import Record
 from .handler_calls import SET_ADDRESS, Deadline, HandlerCall, Watchdog
 
-BATCH_RELEASE_TIMEOUT = 5  # the trigger waits for the response meanwhile
-BATCH_ISOLATION_WAIT = 5  # waiting to be alone uses up the trigger's timeout, which nothing can extend
 FUNCTION_RETRY_PERIOD = 20  # a function pays for waiting, so it retries a settle only this long, or for `retry_for`
 MIN_BLOCKED_CLAIM = 30  # well above the longest backoff, so that a claim lasts until the next attempt to store a result
 
@@ -89,6 +86,9 @@ class Target:
             else Chain(handler, middleware).invoke
         )
         self._watchdog = Watchdog()
+        self._stopping = Stopping()
+        self._folder = FolderTroubles()
+        self._running: dict[tuple[str, str, str], HandlerCall] = {}  # by topic, subscription and message
         self._reporters_lock = new_lock()
         self._reporters: dict[tuple[int, str], Reporter] = {}  # by process and subscription, while it has jobs
 
@@ -117,115 +117,39 @@ class Target:
         topic, subscription = call.record.topic, call.record.subscription
         origin = Origin(self._view, topic, subscription) if self.client else Origin(self._view)
         telemetry = Telemetry(self._view, topic, subscription)
-        if call.needs_checks():
-            self._watchdog.add(call)
+        key = topic, subscription, call.delivery.entry["id"]
+        if self._running.setdefault(key, call) is not call:
+            return StillRunningError()
         try:
+            if call.needs_checks():
+                self._watchdog.add(call)
             in_loop, lazy = self._is_async, not self.download
             return await call.run(origin, self._invoke, telemetry, new_encoder, in_loop=in_loop, lazy=lazy)
         finally:
             self._watchdog.remove(call)
+            del self._running[key]
 
-    def _report_failure(self, call: HandlerCall, error: BaseException) -> Release:
-        """Leaves the backoff to the server, which has a default for triggers."""
-        return report_failure(call.delivery, error, path_of(call.record), Backoff(), self.stack_traces)
+    def _release_after(self, call: HandlerCall, error: BaseException) -> Release:
+        """Reports a failure. A target cannot end, so it gives a job back for as long as its own trouble lasts."""
+        delivery, message_id = call.delivery, call.delivery.entry["id"]
+        if isinstance(error, StillRunningError):
+            log.warning(STILL_RUNNING, message_id)
+            return Release(GIVE_BACK_DELAY)
+        cause: BaseException | None = self._folder.find(message_id, error, is_alone=not self._running)
+        if not cause and (broken := broken_pools(error)) and broke_before(broken, delivery):
+            cause = broken[0]
+        if cause:
+            reason = reason_of(cause)
+            log.error("message %s is given back uncounted, because this process cannot run it: %s", message_id, reason)
+            return Release(GIVE_BACK_DELAY, reason, is_excused=True)
+        is_excused = bool(self._stopping) and not delivery.is_to_blame
+        # The server has a default backoff for triggers.
+        path = path_of(call.record)
+        return report_failure(delivery, error, path, Backoff(), self.stack_traces, is_excused=is_excused)
 
     def _settler(self, record: Record, retry_period: float, cutoff: float) -> Settler:
         telemetry = Telemetry(self._view, record.topic, record.subscription)
         return Settler(self._view, path_of(record), retry_period, RequestStatus(), telemetry, cutoff)
-
-
-class BatchRun:
-    """The event of a synchronous trigger, which settles the messages according to the response."""
-
-    def __init__(self, target: Target, records: list[Record], deadline: Deadline) -> None:
-        self._target, self._deadline = target, deadline
-        self._calls = [HandlerCall(record, deadline) for record in records]
-        self.deliveries = [call.delivery for call in self._calls]
-        self._results: list[Json] = []
-        self._results_size = 0
-        self._report_blocked = blocked_reporter(records[0])
-
-    async def wait_until_alone(self, holder: Delivery) -> None:
-        log.warning(RUNS_ALONE, holder.entry["id"], names_in(path_of(self._calls[0].record)))
-        ends = time.monotonic() + BATCH_ISOLATION_WAIT
-        while not isolation.try_start(holder, self._target._view._warn):
-            if time.monotonic() >= ends or not isolation.has_turn(holder):  # a batch cannot be given back
-                isolation.start(holder)
-                return
-            await wait_a_tick(in_loop=self._target._is_async)
-
-    def stop(self) -> None:
-        """Cancels the running handler, and skips the later messages. Any thread may call it."""
-        for call in reversed(self._calls):
-            call.stop()
-
-    async def run(self) -> Json:
-        """Handles the messages one after another, and returns the response."""
-        with self._target._reporting(self._calls[0].record, self.deliveries):
-            return await self._run()
-
-    async def _run(self) -> Json:
-        failed: list[Delivery] = []
-        failed_keys: set[bytes] = set()
-        releases: list[tuple[Delivery, Release]] = []
-        is_stopped = False
-        for call in self._calls:
-            delivery = call.delivery
-            if is_stopped or delivery.key in failed_keys or time.monotonic() >= self._deadline.cancel_at:
-                failed.append(delivery)
-                continue
-            error = await self._target._run(call, self._new_encoder)
-            if isinstance(error, KeyboardInterrupt):  # the handler has run in the main thread
-                raise error
-            if delivery.job_cancelled:  # the trigger then acknowledges it, which frees the place of its key
-                error = delivery.result = None
-            is_stopped = isinstance(error, StoppedError)
-            if error is None:
-                delivery.succeeded = True
-                if delivery.result:
-                    self._results.append(response_entry(delivery.entry["id"], delivery.result))
-                    self._results_size += result_size(delivery)
-                continue
-            failed.append(delivery)
-            if delivery.key:
-                failed_keys.add(delivery.key)
-            if release := self._release_after(call, error):
-                releases.append((delivery, release))
-        # Only now, because the trigger extends the batch's claim as a whole.
-        if releases or any(delivery.reporter for delivery in failed):
-            sending = start_or_call(partial(self._send, failed, releases))
-            await (wait_in_loop if self._target._is_async else wait_blocking)(sending, None)
-        response = {"batchItemFailures": [{"itemIdentifier": delivery.entry["id"]} for delivery in failed]}
-        return response | {"spillwayResults": self._results} if self._results else response
-
-    def _new_encoder(self, delivery: Delivery) -> ResultEncoder:
-        """A small result is uploaded too, once the response has no room for it."""
-        record = self._calls[0].record
-        job = JobReference(record.topic, record.subscription, delivery.entry["receipt"])
-        room = max(REQUEST_BYTES - self._results_size, 0) * 3 // 4  # the response has it in base64
-        refusal = None if self._target.client else f"that needs {SET_ADDRESS}"
-        return ResultEncoder(self._target._view, job, min(room, INLINE_BYTES), self._report_blocked, refusal)
-
-    def _release_after(self, call: HandlerCall, error: BaseException) -> Release | None:
-        """Reports a failure, and returns a release if the response alone cannot express the outcome."""
-        target, outcome = self._target, unwrap(error)
-        if isinstance(error, StoppedError):
-            return None
-        if not target.client and isinstance(outcome, Retry | Postpone | DeadLetter):
-            entry = call.delivery.entry
-            target._view._warn_once(f"Retry, Postpone and DeadLetter count as plain failures without {SET_ADDRESS}")
-            if entry.get("last_attempt"):
-                log.warning("message %s failed: %s; %s", entry["id"], reason_of(outcome), LAST_ATTEMPT)
-            else:
-                log.info("message %s failed: %s", entry["id"], reason_of(outcome))
-            return None
-        release = target._report_failure(call, error)
-        return release if target.client and (release.delay is not None or release.dead_letter) else None
-
-    def _send(self, failed: list[Delivery], releases: list[tuple[Delivery, Release]]) -> None:
-        cutoff = min(self._deadline.ends, time.monotonic() + BATCH_RELEASE_TIMEOUT)
-        flush_progress(failed, cutoff)
-        self._target._settler(self._calls[0].record, BATCH_RELEASE_TIMEOUT, cutoff).send_releases(releases)
 
 
 class JobRun:
@@ -235,7 +159,7 @@ class JobRun:
 
     def __init__(self, target: Target, record: Record, deadline: Deadline) -> None:
         self._target, self._record, self._deadline = target, record, deadline
-        self._call = HandlerCall(record, deadline)
+        self._call = HandlerCall(record, deadline, target._stopping)
         self._call.on_overdue = self.abandon
         self.deliveries = [self._call.delivery]
         self._stopped = Event()
@@ -296,12 +220,12 @@ class JobRun:
         await (wait_in_loop if self._target._is_async else wait_blocking)(sending, None)
 
     def announce_stop(self) -> None:
-        """Excuses the job unless it has timed out, so that a kill costs it no attempt. Call it repeatedly."""
-        job, excused = self._call.job, not self._call.delivery.timeout_error
-        if job and not job.handed_off and job.excused is not excused and self._announcing.done():
+        """Excuses the job unless it had timed out before, so that a kill costs it no attempt. Call it repeatedly."""
+        job = self._call.job
+        if job and not (job.handed_off or job.excused or self._call.delivery.is_to_blame) and self._announcing.done():
             if reporter := self._call.delivery.reporter:
                 reporter.hurry()
-            self._announcing = start_or_call(partial(job.set_excuse, excused))
+            self._announcing = start_or_call(partial(job.set_excuse, True))
 
     async def _extend(self, job: StartedJob, seconds: float) -> None:
         extending = start_or_call(partial(job.extend, seconds))
@@ -332,6 +256,13 @@ class JobRun:
             except SpillwayError as failure:
                 log.warning("extend failed: %s", failure)
         self._call.delivery.claim_ends = job.claim_ends
+
+    def may_be_excused(self, error: BaseException | None) -> bool:
+        """Returns whether a stop would keep the handler's error from counting."""
+        delivery = self._call.delivery
+        if error is None or isinstance(error, StoppedError) or delivery.is_to_blame or delivery.job_cancelled:
+            return False
+        return not isinstance(unwrap(error), DeadLetter | Postpone)
 
     def stop(self) -> None:
         """Cancels the handler, so that the job is released without counting the delivery."""
@@ -385,20 +316,15 @@ class JobRun:
                 log.warning("message %s is released without using up an attempt: %s", delivery.entry["id"], error)
                 return settler.send_releases([(delivery, UNHANDLED)]).get(delivery)
         if error and is_refusal(error):
-            release = report_failure(delivery, error, path_of(self._record), Backoff(), stack_traces=False)
+            path, is_excused = path_of(self._record), bool(self._target._stopping)
+            release = report_failure(delivery, error, path, Backoff(), stack_traces=False, is_excused=is_excused)
             return settler.send_releases([(delivery, release)]).get(delivery)
         return error
 
     def _release_after(self, error: BaseException) -> Release:
         if isinstance(error, StoppedError):
             return UNHANDLED if self._call.delivery.cancelled_at is None else INTERRUPTED
-        return self._target._report_failure(self._call, error)
-
-
-def response_entry(message_id: str, result: EncodedResult) -> Json:
-    """Returns a result as an entry of `spillwayResults`."""
-    names = {"body_base64": "bodyBase64", "object": "object", "headers": "headers"}
-    return {"itemIdentifier": message_id} | {names[name]: v for name, v in result.fields.items() if name in names}
+        return self._target._release_after(self._call, error)
 
 
 def blocked_reporter(record: Record) -> Callable[[SpillwayError], None]:

@@ -26,10 +26,11 @@ from .._values.encoding import wrong_type
 from .._values.times import to_seconds
 from ..errors import as_spillway_error
 from ..types import Json
+from .batch_run import BatchRun
 from .events import InvalidEventError, Record, parse_event
 from .handler_calls import Deadline
 from .signatures import parse_secrets, signature_problem
-from .target import BatchRun, JobRun, Target
+from .target import JobRun, Target
 from .web import (
     MAX_BODY_BYTES,
     AsgiApplication,
@@ -41,6 +42,8 @@ from .web import (
 )
 
 START_RETRY_PERIOD = 10  # the trigger waits for the response meanwhile, by default for 30 seconds
+# As for a consumer, but longer, because a web server passes a signal on only at its next tick.
+FAILURE_GRACE = 0.25
 STOPPING = "the webhook is stopping"  # with status 429, because 503 would count as a failed delivery
 ISOLATING = "the process is running one message alone, because it may have crashed a worker"
 
@@ -83,7 +86,7 @@ class Webhook(Target):
         self._changed = Condition()  # guards the fields below
         self._jobs: set[JobRun] = set()  # from before the start until the settle has ended
         self._batches: set[BatchRun] = set()
-        self._is_stopping = False
+        self._in_grace: set[JobRun] = set()  # the jobs that have failed and wait for a stop
         self._process: int | None = None  # in which the jobs run
 
     def handle(self, body: bytes, headers: Headers) -> WebhookResponse:
@@ -137,7 +140,7 @@ class Webhook(Target):
     def stop(self) -> None:
         """Refuses further requests, and waits for the running jobs. Call it when the process is about to end.
 
-        They lose no attempt if the process is killed meanwhile. After a `drain_timeout` it cancels them, and releases
+        They lose no attempt by a failure or a kill meanwhile. After a `drain_timeout` it cancels them, and releases
         them without counting the delivery. A handler that has not returned 2 seconds later is left running, and its job
         is released too.
         """
@@ -149,7 +152,7 @@ class Webhook(Target):
 
     def _stop(self, drain_timeout: float | timedelta | None) -> None:
         with self._changed:
-            self._is_stopping = True
+            self._stopping.set()
         cancel_at = time.monotonic() + (math.inf if drain_timeout is None else to_seconds(drain_timeout))
         while True:
             with self._changed:
@@ -173,7 +176,7 @@ class Webhook(Target):
 
     def _stop_at_exit(self) -> None:
         """Does not drain, because the thread pools and connections that handlers use may have been closed."""
-        if self._process == os.getpid() and not self._is_stopping:
+        if self._process == os.getpid() and not self._stopping:
             self._stop(0)
 
     def _verify(self, body: bytes, headers: Headers) -> list[Record] | WebhookResponse:
@@ -185,7 +188,7 @@ class Webhook(Target):
         if problem := signature_problem(self._keys, {name.lower(): value for name, value in headers.items()}, body):
             self._view._warn_once(f"the webhook has refused a request: {problem}")
             return error_response(401, problem)
-        if self._is_stopping:
+        if self._stopping:
             return error_response(429, STOPPING)
         try:
             return parse_event(json.loads(body))
@@ -220,7 +223,7 @@ class Webhook(Target):
 
     async def _run_job(self, job: JobRun) -> BaseException | None:
         if any(delivery.runs_alone for delivery in job.deliveries):
-            await job.wait_until_alone(lambda: self._is_stopping)
+            await job.wait_until_alone(self._stopping.is_set)
         return await job.run()
 
     def _admit(self, run: JobRun | BatchRun) -> str | None:
@@ -230,9 +233,9 @@ class Webhook(Target):
             if self._process != os.getpid():
                 self._jobs, self._batches, self._process = set(), set(), os.getpid()
                 atexit.register(self._stop_at_exit)
-            if self._is_stopping:
+            if self._stopping:
                 return STOPPING
-            if isinstance(run, JobRun) and self.max_jobs and len(self._jobs) >= self.max_jobs:
+            if isinstance(run, JobRun) and self.max_jobs and len(self._jobs - self._in_grace) >= self.max_jobs:
                 return f"the webhook is running {self.max_jobs} jobs, which is its max_jobs"
             isolation.members.add(self._member)  # first, so that a message that begins to wait now finds this run
             alone = next((delivery for delivery in run.deliveries if delivery.runs_alone), None)
@@ -260,12 +263,16 @@ class Webhook(Target):
         """Settles in another thread, because an event loop or a request's thread may be the caller."""
         is_interrupted = outcome.cancelled() or isinstance(outcome.exception(), KeyboardInterrupt)
         error = StoppedError() if is_interrupted else outcome.exception() or outcome.result()
-        if isinstance(error, StoppedError) and not self._is_stopping and not job.has_lost_turn:
+        if isinstance(error, StoppedError) and not self._stopping and not job.has_lost_turn:
             self._view._warn_once("a job was cancelled because its event loop ended: call astop before it does")
         start_or_call(partial(self._finish, job, error))
 
     def _finish(self, job: JobRun, error: BaseException | None) -> None:
         try:
+            if job.may_be_excused(error):
+                with self._changed:
+                    self._in_grace.add(job)
+                self._stopping.wait(FAILURE_GRACE)
             job.finish(error)
         finally:
             self._remove(job)
@@ -273,6 +280,7 @@ class Webhook(Target):
     def _remove(self, run: JobRun | BatchRun) -> None:
         with self._changed:
             self._jobs -= {run}
+            self._in_grace -= {run}
             self._batches -= {run}
             if not self._jobs and not self._batches:
                 isolation.members.discard(self._member)
