@@ -137,7 +137,7 @@ func (w delayedWriter) putTracked(ctx context.Context, tracker *attemptRecord, e
 			err = w.confirm(ctx, nil)
 		}
 		if failed, ok := meta.AsConditionFailed(err); ok {
-			err = errConcurrentAttempt(w.topic.Name, failed)
+			err = errLostRace(w.topic.Name, &next, failed)
 		}
 		if err != nil && from > 0 {
 			return errPartlyStored(w.topic.Name, "a retry with the same sequence or Idempotency-Key stores the rest", err)

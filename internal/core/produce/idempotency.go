@@ -231,3 +231,17 @@ func errConcurrentAttempt(topic string, cause error) error {
 		Message: "another request with the same producer or Idempotency-Key is in progress",
 	}
 }
+
+// errLostRace returns the error of a request whose write of own has found that another has changed the attempt record. If that one has
+// another sequence, the producer's ID is shared, as by copies of a process. CodeSequenceOutOfOrder makes an SDK take a new one.
+func errLostRace(topic string, own *record.Attempt, failed *meta.ConditionFailed) error {
+	if failed.Current != nil {
+		if other, ok := failed.Current.Record.(*record.Attempt); ok && other.Sequence != own.Sequence {
+			return &queue.Error{
+				Op: "produce", Subject: topic, Kind: queue.KindConflict, Code: queue.CodeSequenceOutOfOrder, Field: "producer.sequence",
+				Limit: other.Sequence, Message: "the producer has sent another sequence at the same time",
+			}
+		}
+	}
+	return errConcurrentAttempt(topic, failed)
+}

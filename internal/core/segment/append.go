@@ -338,6 +338,11 @@ func (c *appendCall) onConditionFailed(ctx context.Context, r *meta.ConditionFai
 // repeated returns the result for a sequence that is not new. If it is the producer's last one, that is the original
 // commit's position.
 func (c *appendCall) repeated(last record.ProducerState, cause error) (Committed, error) {
+	if last.Sequence != c.op.Producer.Number && c.unknown && len(c.op.Refs) > 0 {
+		// A caller takes CodeSequenceOutOfOrder to mean that nothing was stored, and may send the messages again under another ID.
+		const message = "the store did not confirm the append, and the producer has used a later sequence since"
+		return Committed{}, c.log.appendError(c.commit, queue.KindOutcomeUnknown, message, nil)
+	}
 	if last.Sequence != c.op.Producer.Number {
 		return Committed{}, &queue.Error{
 			Op: "append", Subject: string(c.op.Segment), Kind: queue.KindConflict, Code: queue.CodeSequenceOutOfOrder,
@@ -393,7 +398,7 @@ func (c *appendCall) findCommit(ctx context.Context, head *record.Head) (Committ
 
 // searchFailed returns the error for a search that failed after a lost response.
 func (c *appendCall) searchFailed(err error) error {
-	if queue.CodeOf(err) == queue.CodeSequenceOutOfOrder {
+	if queue.CodeOf(err) == queue.CodeSequenceOutOfOrder || queue.Is(err, queue.KindOutcomeUnknown) {
 		return err
 	}
 	return c.log.appendError(c.commit, queue.KindOutcomeUnknown, "the store did not confirm the write, and could not be read to find out whether it took effect", err)
