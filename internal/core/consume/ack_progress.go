@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -46,6 +47,19 @@ func (s *Service) WithProgress(
 	if len(progress) == 0 {
 		return verify()
 	}
+	return s.storeProgress(ctx, topic, subscription, receipts, progress, false, verify)
+}
+
+// lastProgressVersion is the version of the record that has the last progress of a claim's job. An earlier report under that claim
+// may still be on its way, and recognizes it without a read.
+func lastProgressVersion(claim queue.ClaimID) meta.Version {
+	return meta.Version(binary.BigEndian.Uint64(claim[len(claim)-8:]) | 1)
+}
+
+// storeProgress is WithProgress. With isLast, no other report of the same claims can replace the values.
+func (s *Service) storeProgress(
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, progress Progress, isLast bool, verify func() ([]error, error),
+) ([]error, error) {
 	if _, _, err := s.openJobQueue(ctx, topic, subscription); err != nil {
 		return nil, err
 	}
@@ -62,18 +76,36 @@ func (s *Service) WithProgress(
 	for i, r := range receipts {
 		job := queue.MessageID{Segment: r.Segment, Offset: r.Lo}
 		if _, repeated := putOf[job]; progress[r] != nil && errs[i] == nil && !repeated {
-			rec := record.NewJobProgress(sub, job, progress[r], s.Clock.Millis())
-			putOf[job], puts = len(puts), append(puts, meta.Put{Record: rec, Version: meta.NewVersion(s.IDs)})
+			put := meta.Put{Record: record.NewJobProgress(sub, job, progress[r], s.Clock.Millis()), Version: lastProgressVersion(r.Claim)}
+			if !isLast {
+				put.If, put.Version = meta.NotAt(put.Version), meta.NewVersion(s.IDs)
+			}
+			putOf[job], puts = len(puts), append(puts, put)
 		}
 	}
-	_, writeErrs := s.Cursors.WriteAll(ctx, puts)
+	writeErrs := s.writeProgress(ctx, puts)
 	for i, r := range receipts {
-		// On a full disk, jobs must keep running, because their acks free space.
-		if n, written := putOf[queue.MessageID{Segment: r.Segment, Offset: r.Lo}]; written && !queue.Is(writeErrs[n], queue.KindFull) {
+		if n, written := putOf[queue.MessageID{Segment: r.Segment, Offset: r.Lo}]; written {
 			errs[i] = cmp.Or(errs[i], queue.Unsure(writeErrs[n], true)) // the claim may have been extended
 		}
 	}
 	return errs, nil
+}
+
+// writeProgress returns the errors that a worker should know of.
+func (s *Service) writeProgress(ctx context.Context, puts []meta.Op) []error {
+	_, errs := s.Cursors.WriteAll(ctx, puts)
+	for i, op := range puts {
+		if put, ok := op.(meta.Put); ok && queue.Is(errs[i], queue.KindCorrupt) { // only a put without a condition replaces a damaged record
+			put.If = meta.Any()
+			_, errs[i] = s.Meta.Apply(ctx, put)
+		}
+		// On a full disk, jobs must keep running, because their acks free space.
+		if queue.Is(errs[i], queue.KindFull) || meta.IsConditionFailed(errs[i], meta.ReasonVersion) {
+			errs[i] = nil
+		}
+	}
+	return errs
 }
 
 // StoreLastProgress stores the progress of jobs that the caller is about to settle, so that whoever sees a job end also sees its last
@@ -89,7 +121,7 @@ func (s *Service) StoreLastProgress(ctx context.Context, topic, subscription str
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Lo, b.Lo), bytes.Compare(a.Claim[:], b.Claim[:]))
 	})
 	_, _ = s.AtIssuers(ctx, topic, subscription, receipts, func(at *Service, receipts []queue.Receipt, _ []int) ([]error, error) {
-		return at.WithProgress(ctx, topic, subscription, receipts, progress, func() ([]error, error) {
+		return at.storeProgress(ctx, topic, subscription, receipts, progress, true, func() ([]error, error) {
 			_, errs, err := at.readExpiries(ctx, topic, subscription, receipts) // an expired claim can still be settled
 			return errs, err
 		})

@@ -124,6 +124,7 @@ const (
 	condAbsent
 	condVersion
 	condPresent
+	condNotAt
 )
 
 // Any returns the condition that always holds.
@@ -138,6 +139,9 @@ func Present() Condition { return Condition{kind: condPresent} }
 // At returns the condition that the record exists and has version v.
 func At(v Version) Condition { return Condition{kind: condVersion, version: v} }
 
+// NotAt returns the condition that the record does not exist, or has another version than v.
+func NotAt(v Version) Condition { return Condition{kind: condNotAt, version: v} }
+
 // AtOrAbsent returns At(v), or Absent if v is 0, which no record has.
 func AtOrAbsent(v Version) Condition {
 	if v == 0 {
@@ -148,6 +152,9 @@ func AtOrAbsent(v Version) Condition {
 
 // Version returns the version of an At condition, and false for other conditions.
 func (c Condition) Version() (Version, bool) { return c.version, c.kind == condVersion }
+
+// ExcludedVersion returns the version of a NotAt condition, and false for other conditions.
+func (c Condition) ExcludedVersion() (Version, bool) { return c.version, c.kind == condNotAt }
 
 // Holds reports whether the condition holds for cur. The reason is meaningful only if it does not.
 func (c Condition) Holds(cur *Item) (Reason, bool) {
@@ -161,6 +168,8 @@ func (c Condition) Holds(cur *Item) (Reason, bool) {
 			return ReasonAbsent, false
 		}
 		return ReasonVersion, cur.Version == c.version
+	case condNotAt:
+		return ReasonVersion, cur == nil || cur.Version != c.version
 	case condAny:
 	}
 	return 0, true

@@ -137,7 +137,10 @@ func wholeWrite(op meta.Op) (*write, error) {
 func (w *write) require(c meta.Condition) {
 	_, onNone := c.Holds(nil)
 	_, onAny := c.Holds(&meta.Item{})
+	excluded, excludes := c.ExcludedVersion()
 	switch {
+	case excludes: // a comparison with a missing attribute is false
+		w.where("NOT (", w.path(attrVersion), " = ", w.val(versionAttr(excluded)), ")")
 	case onNone && onAny:
 	case onNone:
 		w.where("attribute_not_exists(", w.path(attrPK), ")")
