@@ -4403,6 +4403,8 @@ components:
             - `not_stored`: expired or dropped, whether or not it had been finished; or the ID is from another topic.
         attempts: { type: integer, format: int64, description: "The deliveries, including one that is in flight. Those of a finished message need `result_lookup`." }
         reason: { type: string, description: Why the last finished attempt failed. Absent for the `monitor` right. }
+        behind: { type: string, description: "The ID of the earlier message of the same key for which a message in flight waits in its consumer. Its own handler has not started." }
+        overdue: { type: boolean, description: "The consumer has reported that the message's handler ignores its timeout." }
         claim_expires_at: { $ref: "#/components/schemas/Time" }
         in_flight_for: { $ref: "#/components/schemas/InFlightSeconds" }
         next_attempt_at: { $ref: "#/components/schemas/Time" }

@@ -64,7 +64,7 @@ export function PendingButtons({ subscription, message, state = message?.state, 
       {applicable.map((action) => {
         const { verb } = actions[action];
         const selection = message ? { ids: [message.id] } : { all: true, state };
-        const dialog = <ChangePending subscription={subscription} wanted={{ action, ...selection }} />;
+        const dialog = <ChangePending subscription={subscription} wanted={{ action, ...selection }} behind={message?.behind} />;
         const text = `${verb}${message ? "" : " all"}${action === "retry" ? " now" : ""}`;
         return (
           <ActionButton
@@ -108,7 +108,14 @@ async function narrow(topic: string, name: string, request: PendingRequest, fall
   return cursor || ids.length === 0 || ids.length > maxIds ? { action, all, state: state ?? fallback } : { action, ids, state };
 }
 
-function ChangePending({ subscription: { topic, name, status }, wanted }: { subscription: Subscription; wanted: PendingRequest }) {
+interface ChangeProps {
+  subscription: Subscription;
+  wanted: PendingRequest;
+  /** The message for which the selected one waits in its consumer. */
+  behind?: string;
+}
+
+function ChangePending({ subscription: { topic, name, status }, wanted, behind }: ChangeProps) {
   const { action } = wanted;
   const { verb, does, did, effect } = actions[action];
   const [progress, setProgress] = useState(0);
@@ -171,7 +178,10 @@ function ChangePending({ subscription: { topic, name, status }, wanted }: { subs
                 {request.state !== wanted.state && `For more than ${plural(maxIds, "message")}, an action covers one state at a time.`}
               </p>
             )}
-            {finishes(action) && request.state !== "waiting" && (
+            {finishes(action) && behind && (
+              <p>This message has not started, and holds nothing back. It waits for message {behind} of its key.</p>
+            )}
+            {finishes(action) && !behind && request.state !== "waiting" && (
               <p>If a message is in flight by then, its consumer may still be working on it while the next message of its key starts.</p>
             )}
           </>

@@ -771,6 +771,8 @@ export type MessageStatus = {
     state: "ready" | "in_flight" | "waiting" | "finished" | "filtered" | "not_stored";
     attempts?: number;
     reason?: string;
+    behind?: string;
+    overdue?: boolean;
     claim_expires_at?: string;
     in_flight_for?: number;
     next_attempt_at?: string;

@@ -35,6 +35,7 @@ const titles: Record<string, string> = {
   key_held: "Key held",
   job_interrupted: "Job interrupted",
   message_held: "Message held",
+  handler_overdue: "Handler overdue",
   rate_limited: "Rate limited",
   backlog_full: "Backlog full",
   backlog_nearly_full: "Backlog nearly full",
@@ -218,6 +219,7 @@ function MessageFacts({ subscription, message }: { subscription: Subscription; m
     Key: can("getMessage", subscription.topic) && <Key of={message} />,
     State: <PendingBadge message={message} subscription={subscription} />,
     "In flight for": timeInFlight(message),
+    Consumer: message.consumer && <Code value={message.consumer} />,
     Attempts: message.attempts,
     "Next attempt": message.state !== "ready" && <NextAttempt message={message} />,
     "Last failure": message.reason && <Code value={message.reason} />,
@@ -249,6 +251,18 @@ function readyAgain({ attempts, next_attempt_at: at }: PendingMessage, { config 
 export function PendingBadge({ message, subscription }: { message: PendingMessage; subscription?: Subscription }) {
   const { state } = message;
   if (state === "ready" || (subscription && readyAgain(message, subscription))) return <Badge>Ready</Badge>;
+  if (message.overdue) return <Badge tone="warning">Overdue</Badge>;
+  if (message.behind) {
+    return (
+      <>
+        <Badge>Not started</Badge>
+        <span class="muted">
+          {" "}
+          behind <Code value={message.behind} />{" "}
+        </span>
+      </>
+    );
+  }
   return state === "in_flight" ? <Badge tone="info">In flight</Badge> : <Badge tone="warning">Waiting</Badge>;
 }
 

@@ -146,6 +146,7 @@ export function PendingJobs({ subscription }: { subscription: Subscription }) {
                       ),
                   },
                   readable && { label: "Key", kind: "short", cell: (job) => <Key of={job} /> },
+                  messages.some((job) => job.overdue || job.behind) && { label: "State", cell: (job) => <PendingBadge message={job} /> },
                   running && { label: "Worker", kind: detail ?? "short", cell: (job) => <Code value={job.consumer} /> },
                   running && { label: "Age", kind: "number", cell: (job) => timeInFlight(job) ?? <None /> },
                   { label: "Attempts", kind: detail ?? "number", cell: (job) => job.attempts },

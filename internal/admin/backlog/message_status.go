@@ -1,6 +1,7 @@
 package backlog
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -90,25 +91,34 @@ func (s *Service) stateInCursor(ctx context.Context, g cursors.LeafSearch, id qu
 	if hasPassed(sub, g.Segment, id.Offset) {
 		return finished, false, nil
 	}
-	first, err := s.Cursors.Read(ctx, record.CursorKey(sub.ID, id.Segment))
-	if first == nil || id.Offset >= first.Next {
-		return PendingMessage{ID: id, State: PendingReady}, false, err
+	cur, byKey, err := s.findRecord(ctx, g, id.Offset)
+	switch {
+	case err != nil:
+		return PendingMessage{}, byKey, err
+	case cur == nil:
+		return PendingMessage{ID: id, State: PendingReady}, false, nil
 	}
-	wanted := []record.OffsetRange{{Lo: id.Offset, Hi: id.Offset + 1}}
-	found := cutTo(pendingRanges(sub, first, s.Clock.Millis()), wanted)
-	// Messages move only from the first record to a leaf, so reading in this order misses none.
-	if len(found) == 0 && id.Offset < first.Leaves.End {
-		byKey = sub.TracksKeys()
-		leaf, _, err := s.Cursors.FindLeaf(ctx, g, wanted[0], first.Leaves)
-		if leaf == nil {
-			return finished, byKey, err
-		}
-		found = cutTo(pendingRanges(sub, leaf, s.Clock.Millis()), wanted)
-	}
+	found := cutTo(pendingRanges(sub, cur, s.Clock.Millis()), []record.OffsetRange{{Lo: id.Offset, Hi: id.Offset + 1}})
 	if len(found) == 0 {
 		return finished, byKey, nil
 	}
 	return found[0].message(id.Segment, id.Offset), byKey, nil
+}
+
+// findRecord returns the cursor record that has a message unless it is finished, or nil if no claim has reached it. byKey is as for
+// stateInCursor.
+func (s *Service) findRecord(ctx context.Context, g cursors.LeafSearch, off queue.Offset) (_ *record.Cursor, byKey bool, _ error) {
+	first, err := s.Cursors.Read(ctx, record.CursorKey(g.Subscription.ID, g.Segment.ID))
+	if first == nil || off >= first.Next {
+		return nil, false, err
+	}
+	// Messages move only from the first record to a leaf, so reading in this order misses none.
+	wanted := record.OffsetRange{Lo: off, Hi: off + 1}
+	if off >= first.Leaves.End || slices.ContainsFunc(cursors.UnfinishedIn(first), wanted.Overlaps) {
+		return first, false, nil
+	}
+	leaf, _, err := s.Cursors.FindLeaf(ctx, g, wanted, first.Leaves)
+	return cmp.Or(leaf, first), g.Subscription.TracksKeys(), err
 }
 
 // hasPassed reports whether a message is finished whatever the cursor says.

@@ -51,6 +51,10 @@ type PendingMessage struct {
 	Consumer record.ConsumerHash
 	// Progress is the last that a job's handler has reported. Only ListPending sets it.
 	Progress []byte
+	// Overdue is set if the message is in flight, and its consumer has reported that the handler ignores its timeout. Behind, unless nil,
+	// is the earlier message of its key for which it waits in that consumer. MessageStatusIn sets neither; see ExplainInFlight.
+	Overdue bool
+	Behind  *queue.MessageID
 }
 
 // HasConsumer reports whether Consumer is set.

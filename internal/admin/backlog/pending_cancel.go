@@ -6,6 +6,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -83,4 +84,41 @@ func (c *segmentChange) previewCancels(ctx context.Context, jobs []*cursors.JobC
 		job.Cancelled, job.Repeat = true, records.Marks(queue.MessageID{Segment: c.seg.ID, Offset: job.Offset}).IsCancelled(job.Offset)
 	}
 	return nil
+}
+
+// cancelledAmong returns the offsets of the cancelled jobs in a batch.
+func (c *segmentChange) cancelledAmong(ctx context.Context, batch []pendingRange) (cancelled []record.OffsetRange, _ error) {
+	records := cursors.NewJobRecords(c.sub)
+	for i := range batch {
+		records.WantMarks(c.seg.ID, batch[i].OffsetRange)
+	}
+	if err := c.s.Cursors.ReadJobRecords(ctx, records); err != nil {
+		return nil, err
+	}
+	for i := range batch {
+		for off := batch[i].Lo; off < batch[i].Hi; off++ {
+			if records.Marks(queue.MessageID{Segment: c.seg.ID, Offset: off}).IsCancelled(off) {
+				cancelled = rangeset.Append(cancelled, record.OffsetRange{Lo: off, Hi: off + 1})
+			}
+		}
+	}
+	return cancelled, nil
+}
+
+// endCancelled is write for the dead letters of cancelled jobs whose handlers have not stopped. A job ends in only one way, so they stay
+// cancelled, but they lose their claims, which frees their keys.
+func (c *segmentChange) endCancelled(ctx context.Context, cur *record.Cursor, jobs []record.OffsetRange) (after *record.Cursor, err error) {
+	after = cur
+	c.stayCancelled = rangeset.Union(append(c.stayCancelled, jobs...))
+	if !c.req.DryRun {
+		update := cursors.FinishDropped(cur, jobs)
+		update.Wake = c.sub.WakeScope(c.m.Topic)
+		commit := func(ops []meta.Op) (meta.Result, error) { return c.s.Cursors.WriteAtomically(ctx, ops) }
+		settled := c.s.Cursors.Settle(ctx, c.sub, cursors.Settlement{Update: update, Read: cur, Commit: commit})
+		after, err = settled.After, settled.Err
+	}
+	if err == nil {
+		c.confirmed = rangeset.Union(append(c.confirmed, jobs...))
+	}
+	return after, err
 }

@@ -35,7 +35,7 @@ const (
 	ActionRetry PendingAction = "retry"
 	// ActionSkip marks messages as done, as an ack does. In a job queue, it cancels them.
 	ActionSkip PendingAction = "skip"
-	// ActionDeadLetter moves messages to the dead-letter topic.
+	// ActionDeadLetter moves messages to the dead-letter topic. A cancelled job that is still in flight only loses its claim.
 	ActionDeadLetter PendingAction = "dead_letter"
 )
 
@@ -224,6 +224,8 @@ type segmentChange struct {
 	// have.
 	confirmed []record.OffsetRange
 	uncertain []pendingRange
+	// stayCancelled are the jobs that lose only their claims, instead of becoming dead letters.
+	stayCancelled []record.OffsetRange
 	// excluded are the messages that the action cannot handle in any state.
 	excluded []record.OffsetRange
 	// reasons says why the action did not apply to a message of a request by ID.
@@ -325,6 +327,9 @@ func (c *pendingChanger) report(n int) {
 	case ActionSkip:
 		c.s.Finished(c.sub, n, 0)
 	case ActionDeadLetter:
+		for _, change := range c.segments {
+			n -= int(rangeset.Len(rangeset.Intersect(change.changed(), change.stayCancelled)))
+		}
 		c.s.Mover.ReportDeadLetters(c.sub, n)
 	case ActionRelease, ActionRetry:
 	}

@@ -34,7 +34,8 @@ type PendingPage struct {
 // are in offset order, except that a subscription which tracks keys lists the keys that have chains afterwards, one by
 // one. A message that moves to a chain between two pages may be on both.
 //
-// A page reads the cursors of up to 64 segments and up to 1,000 leaves, and the refs and indexes of its messages.
+// A page reads the cursors of up to 64 segments and up to 1,000 leaves, and the refs and indexes of its messages. With ordering,
+// it also reads those of the earlier messages that their consumers hold.
 //
 // Errors: NotFound for the topic or the subscription; Invalid; the store's.
 func (s *Service) ListPending(ctx context.Context, q PendingQuery) (PendingPage, error) {
@@ -53,7 +54,9 @@ func (s *Service) ListPending(ctx context.Context, q PendingQuery) (PendingPage,
 	found, seen := make(map[queue.SegmentID][]PendingMessage), make(map[queue.MessageID]bool)
 	w := pendingWalk{s: s, sub: sub, now: s.Clock.Millis(), messagesLeft: limit, rangesLeft: limit}
 	w.selects = func(r *pendingRange) bool { return r.state != PendingReady && (q.State == "" || r.state == q.State) }
-	w.visit = func(seg *record.Segment, _ *record.Cursor, ranges []pendingRange) error {
+	records := make(map[queue.SegmentID][]*record.Cursor)
+	w.visit = func(seg *record.Segment, cur *record.Cursor, ranges []pendingRange) error {
+		records[seg.ID] = append(records[seg.ID], cur)
 		if len(found[seg.ID]) == 0 {
 			segs = append(segs, seg)
 		}
@@ -70,8 +73,16 @@ func (s *Service) ListPending(ctx context.Context, q PendingQuery) (PendingPage,
 	if page.Next, err = w.run(ctx, m, q.Cursor); err != nil {
 		return PendingPage{}, err
 	}
+	overdue, err := s.Cursors.ReadOverdue(ctx, sub)
+	if err != nil {
+		return PendingPage{}, err
+	}
 	for _, seg := range segs {
-		described, err := describeAll(ctx, s.Views.NewView(m, seg, w.now).ForSubscription(sub), found[seg.ID])
+		v := s.Views.NewView(m, seg, w.now).ForSubscription(sub)
+		described, err := describeAll(ctx, v, found[seg.ID])
+		if err == nil {
+			err = explainInFlight(ctx, v, sub, overdue, records[seg.ID], described)
+		}
 		if err != nil {
 			return PendingPage{}, err
 		}

@@ -127,6 +127,16 @@ func (c *segmentChange) write(
 	if c.cancels() {
 		return batch, cur, c.cancel(ctx, batch)
 	}
+	if c.req.Action == ActionDeadLetter && c.sub.JobQueue && batch[0].state == PendingInFlight {
+		cancelled, err := c.cancelledAmong(ctx, batch)
+		if err != nil {
+			return nil, cur, err
+		}
+		if len(cancelled) > 0 {
+			after, err = c.endCancelled(ctx, cur, cancelled)
+			return cutTo(batch, cancelled), after, err
+		}
+	}
 	var msgs []move.Message
 	if c.req.Action == ActionDeadLetter && (!c.req.DryRun || !c.req.All) { // a count of all messages reads no refs
 		if batch, msgs, err = c.selectDeadLetters(ctx, batch, limit); err != nil || len(batch) == 0 {

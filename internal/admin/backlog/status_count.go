@@ -43,6 +43,8 @@ type unfinishedRange struct {
 
 	// longInFlight is set by Examination.MarkHolders.
 	longInFlight bool
+	// overdue has the messages whose handlers ignore their timeout. Examine sets it.
+	overdue []queue.Offset
 }
 
 // appendUnfinished appends the claims and retries of a cursor record to ranges.

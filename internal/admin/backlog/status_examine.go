@@ -42,6 +42,8 @@ type Examination struct {
 	retained *record.Retained
 	// longest is the message of Progress.LongestInFlight, or nil.
 	longest *position
+	// overdue is the first of the messages that Progress.Overdue counts, or nil.
+	overdue *position
 	// hasHolders is the result of MarkHolders.
 	hasHolders bool
 }
@@ -75,6 +77,10 @@ type Progress struct {
 	LongestInFlight time.Duration
 	// SecondsInFlight is the sum of that time over all messages in flight.
 	SecondsInFlight float64
+	// Overdue counts the messages in flight whose handlers were reported to ignore their timeout.
+	Overdue uint64
+	// MayHaveFollowers is set if messages in flight may be waiting for an earlier one of their key, in the same consumer.
+	MayHaveFollowers bool
 
 	// HeldByLimit counts the ready messages of the segments that have reached MaxInFlight. FirstClaimEnd and LastClaimEnd are
 	// when the claims in those segments expire.
@@ -124,7 +130,7 @@ type Progress struct {
 }
 
 // Examine is like StatusOf, but Status.Dropped includes Progress.Aged. It makes the same store calls unless messages were
-// dropped or have expired. A segment whose cursor or head is corrupt is not an error: it is left out
+// dropped or have expired, or a handler has ever been overdue. A segment whose cursor or head is corrupt is not an error: it is left out
 // of the Status, and counted in Progress.DamagedSegments.
 func (s *Service) Examine(ctx context.Context, m *catalog.Map, sub *record.Subscription, reads int64) (*Examination, error) {
 	e, err := s.count(ctx, m, sub, reads)
@@ -141,6 +147,13 @@ func (s *Service) Examine(ctx context.Context, m *catalog.Map, sub *record.Subsc
 			e.examineSegment(c)
 			e.Progress.RetentionHold.examine(c, e.Now, s.Disk)
 		}
+	}
+	if e.Status.InFlight > 0 {
+		overdue, err := s.Cursors.ReadOverdue(ctx, e.sub)
+		if err != nil {
+			return nil, err
+		}
+		e.examineOverdue(overdue)
 	}
 	if err := e.examineExpiry(ctx, m); err != nil {
 		return nil, err
@@ -198,6 +211,7 @@ func (e *Examination) examineClaim(r *unfinishedRange) {
 		count.Expired += r.existing
 	}
 	e.Claimed[consumer] = count
+	e.Progress.MayHaveFollowers = e.Progress.MayHaveFollowers || count.InFlight > 1 && handlesKeysInTurn(e.sub)
 }
 
 func (e *Examination) examineFailures(r *unfinishedRange) {

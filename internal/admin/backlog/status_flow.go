@@ -92,7 +92,8 @@ func (e *Examination) MarkHolders(earlier []Sample) bool {
 
 // mayHoldKey reports whether r is in flight without failing, while other messages may be waiting for it.
 func (e *Examination) mayHoldKey(r *unfinishedRange) bool {
-	return e.sub.TracksKeys() && e.Status.Ready > 0 && r.state == stateInFlight && r.existing > 0 && !r.failing()
+	mayWait := e.sub.TracksKeys() && e.Status.Ready > 0 || e.Progress.MayHaveFollowers
+	return mayWait && r.state == stateInFlight && r.existing > 0 && !r.failing()
 }
 
 func deliveryID(c *segmentCount, r *unfinishedRange) string {

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -25,6 +27,23 @@ func (e *Examination) examineInFlight(c *segmentCount, r *unfinishedRange) {
 	if e.longest == nil || r.entry.inFlightFor > e.Progress.LongestInFlight {
 		e.longest = &position{c, r, r.firstOffset}
 		e.Progress.LongestInFlight = r.entry.inFlightFor
+	}
+}
+
+// examineOverdue finds the messages in flight that the list names.
+func (e *Examination) examineOverdue(list cursors.Overdue) {
+	for _, c := range e.segments {
+		for i := range c.ranges {
+			r := &c.ranges[i]
+			if r.state != stateInFlight {
+				continue
+			}
+			r.overdue = list.In(c.seg.ID, r.entry.claim.ID, r.OffsetRange)
+			e.Progress.Overdue += uint64(len(r.overdue))
+			if e.overdue == nil && len(r.overdue) > 0 {
+				e.overdue = &position{c, r, r.overdue[0]}
+			}
+		}
 	}
 }
 
@@ -62,28 +81,34 @@ func (e *Examination) TrackRedelivery(earlier Redelivery) (tracked Redelivery) {
 	return tracked
 }
 
-// longestInFlight describes the message that has been in flight longest. It returns nil if none is in flight.
-func (e *Examination) longestInFlight(ctx context.Context) *HeldMessage {
-	if e.longest == nil {
+// heldMessage describes a message in flight, or else the earlier one of its key for which it waits. It returns nil if p is nil.
+func (e *Examination) heldMessage(ctx context.Context, p *position) *HeldMessage {
+	if p == nil {
 		return nil
 	}
-	held := &HeldMessage{PendingMessage: *e.longest.describe(ctx)}
+	held := &HeldMessage{PendingMessage: *p.describe(ctx)}
 	if !e.sub.OrderedByKey() || len(held.Key) == 0 {
 		return held
 	}
-	c, key := e.longest.segment, logview.HashKey(held.Key)
+	c, key, first := p.segment, logview.HashKey(held.Key), *p
 	refs := &readLimit{limit: keyScanRefs}
 	for i := range c.ranges {
 		r := &c.ranges[i]
-		if r.state != stateInFlight || r.Hi <= e.longest.offset+1 {
+		if r.state != stateInFlight || record.ConsumerOf(r.entry.claim.ID) != held.Consumer {
 			continue
 		}
 		e.eachMessage(ctx, c, r, refs, func(m examined) bool {
-			if m.key == key && m.offset > e.longest.offset {
+			if m.key == key && m.offset < first.offset && !held.Overdue {
+				first = m.position
+			}
+			if m.key == key && m.offset != p.offset && m.offset >= first.offset {
 				held.ClaimedSuccessors++
 			}
 			return true
 		})
+	}
+	if first != *p {
+		held.PendingMessage = *first.describe(ctx)
 	}
 	return held
 }

@@ -30,8 +30,8 @@ type Inspection struct {
 	Oldest, Failing, Exhausted, Unreadable *PendingMessage
 	// Interrupted is the oldest of the messages that Progress.Interrupted counts.
 	Interrupted *PendingMessage
-	// InFlight is the message of Progress.LongestInFlight.
-	InFlight *HeldMessage
+	// InFlight is the message of Progress.LongestInFlight, or the one for which that waits. Overdue is the first of Progress.Overdue.
+	InFlight, Overdue *HeldMessage
 	// Keys is nil unless the subscription has rules by key, and failing messages.
 	Keys *BlockedKeys
 	// Held is like Keys, with the messages that MarkHolders has found in place of failing ones.
@@ -64,7 +64,8 @@ func (e *Examination) Inspect(ctx context.Context) Inspection {
 		Exhausted:   e.oldestMessage(ctx, e.isExhausted),
 		Unreadable:  e.oldestMessage(ctx, (*unfinishedRange).unreadable),
 		Interrupted: e.oldestMessage(ctx, (*unfinishedRange).keepsBeingInterrupted),
-		InFlight:    e.longestInFlight(ctx),
+		InFlight:    e.heldMessage(ctx, e.longest),
+		Overdue:     e.heldMessage(ctx, e.overdue),
 	}
 	if e.sub.TracksKeys() && e.Progress.Failing+e.Progress.Exhausted+e.Status.Unreadable > 0 {
 		in.Keys = e.blockedKeys(ctx, (*unfinishedRange).failing)
@@ -114,6 +115,7 @@ type position struct {
 func (p *position) describe(ctx context.Context) *PendingMessage {
 	msg := p.in.entry.message(p.segment.seg.ID, p.offset)
 	msg.State = cmp.Or(msg.State, PendingReady)
+	msg.Overdue = slices.Contains(p.in.overdue, p.offset)
 	_, _ = describe(ctx, p.segment.view, &msg) // after an error, the message only lacks its key
 	return &msg
 }
@@ -167,6 +169,8 @@ type keyScan struct {
 	// window is how many messages of a key block the later ones, and ahead counts those seen so far.
 	window int
 	ahead  map[logview.KeyHash]int
+	// inTurn is the result of handlesKeysInTurn.
+	inTurn bool
 	// failing has each key's first failing message within the window.
 	failing map[logview.KeyHash]*position
 	// holders are the failing messages that others wait for.
@@ -196,7 +200,7 @@ func (e *Examination) ClaimableSinceUnlessPostponed(ctx context.Context) queue.M
 
 func (e *Examination) scanKeys(ctx context.Context, isFailing func(*unfinishedRange) bool) *keyScan {
 	sc := &keyScan{
-		now: e.Now, isFailing: isFailing, window: cursors.KeyWindow(e.sub),
+		now: e.Now, isFailing: isFailing, window: cursors.KeyWindow(e.sub), inTurn: handlesKeysInTurn(e.sub),
 		ahead: make(map[logview.KeyHash]int), failing: make(map[logview.KeyHash]*position), holders: make(map[*position]bool),
 	}
 	segments := e.segmentsByEpoch()
@@ -250,6 +254,9 @@ func (sc *keyScan) visit(m examined) *position {
 	if m.key != logview.NoKey && sc.ahead[m.key] >= sc.window {
 		switch holder := sc.failing[m.key]; {
 		case m.in.state == stateInFlight:
+			if sc.inTurn && holder != nil && holder.in.state == stateInFlight {
+				sc.block(holder, 1)
+			}
 		case holder != nil:
 			sc.block(holder, 1)
 		case m.in.entry.until <= sc.now:

@@ -293,13 +293,15 @@ func TestOperators(t *testing.T) {
 		f.want("state", f.job(last).State, wire.JobCancelled)
 
 		f.Restart()
-		for _, action := range []backlog.PendingAction{backlog.ActionDeadLetter, backlog.ActionSkip} {
-			changed, err := f.change(action, ids[0], ids[5])
-			f.want(string(action), []any{changed.Changed, len(changed.Unchanged), err}, "[0 2 <nil>]")
-		}
-		changed, err := f.change(backlog.ActionSkip)
+		changed, err := f.change(backlog.ActionSkip, ids[0], ids[5])
+		f.want("a second skip", []any{changed.Changed, len(changed.Unchanged), err}, "[0 2 <nil>]")
+		changed, err = f.change(backlog.ActionSkip)
 		f.want("a skip of all", []any{changed.Changed, err}, "[2 <nil>]")
 		f.wantCounts("10005 waiting, 3 stopping, 5 cancelled")
+
+		changed, err = f.change(backlog.ActionDeadLetter, ids[0], ids[5])
+		f.want("a dead letter, which only ends the claim", []any{changed.Changed, len(changed.Unchanged), err, f.stored(".dead")}, "[1 1 <nil> 0]")
+		f.wantCounts("10005 waiting, 2 stopping, 5 cancelled")
 	})
 }
 

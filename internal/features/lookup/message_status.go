@@ -32,6 +32,9 @@ func (s *Service) MessageStatus(ctx context.Context, topic, subscription string,
 	} else {
 		status, err = q.lookUpStatus(ctx)
 	}
+	if err == nil {
+		err = s.Backlog.ExplainInFlight(ctx, q.topic, q.sub, &status.PendingMessage)
+	}
 	if err == nil && status.State == backlog.MessageFinished && status.Outcome.Kind == "" {
 		status.Outcome, err = s.Backlog.InferOutcome(ctx, q.topic, q.sub, status.PendingMessage)
 		if dead := status.Outcome.DeadLetter; dead != nil {

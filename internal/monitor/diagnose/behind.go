@@ -114,9 +114,10 @@ func (d diagnosis) lag() time.Duration {
 func (d diagnosis) needsSamples() bool {
 	limit := d.maxLatency()
 	behind := (d.Ready >= minBacklog || d.Subscription.TracksKeys() && d.InFlight > 0) && d.lag() >= behindAfter-minRateWindow
+	mayHoldKey := d.MayHaveFollowers && d.OldestAge >= behindAfter-minRateWindow
 	nearlyLate := d.longestWait() >= d.baseLatency()/3 || d.maxInFlightTime()-d.LongestInFlight <= limit*2/3
 	claiming := d.Now.Sub(d.LastClaim) <= limit
-	return !d.isStopped() && (behind || d.mayAllFail() || claiming && (nearlyLate || d.expired().Messages > 0))
+	return !d.isStopped() && (behind || mayHoldKey || d.mayAllFail() || claiming && (nearlyLate || d.expired().Messages > 0))
 }
 
 func (d diagnosis) fallingBehind() *wire.Problem {
@@ -244,8 +245,8 @@ func (d diagnosis) heldAdvice() string {
 		return `If the job hangs, stop it. Then run it again with "pending release", or end it with "pending dead-letter" or "pending skip". ` +
 			"If jobs take this long, set --max-latency to allow for it."
 	}
-	return "If the handler hangs, restart its consumer and give the handler a timeout. Releasing the message is not enough, " +
-		"because the same consumer may claim it again. If the work takes this long, set --max-latency to allow for it."
+	return "If the handler hangs, restart its consumer and give the handler a timeout. " + d.endHeldAdvice() + " Releasing the message is " +
+		"not enough, because the same consumer may claim it again. If the work takes this long, set --max-latency to allow for it."
 }
 
 // messageHeld reports a message that has been in flight for too long, even if no ready message waits for it.
@@ -262,14 +263,23 @@ func (d diagnosis) messageHeld() *wire.Problem {
 	if held == nil {
 		return p
 	}
+	if held.Overdue { // handlerOverdue says more
+		return nil
+	}
+	p.Messages += held.ClaimedSuccessors
+	p.Cause += d.describeHolder(held)
+	return p
+}
+
+// describeHolder returns sentences to append to a cause, about a message's consumer and what waits there.
+func (d diagnosis) describeHolder(held *backlog.HeldMessage) (text string) {
 	if held.ClaimedSuccessors > 0 {
-		p.Messages += held.ClaimedSuccessors
-		p.Cause += fmt.Sprintf(" It holds back %s of its key in the same consumer.", count(held.ClaimedSuccessors, "later message"))
+		text += fmt.Sprintf(" It holds back %s of its key in the same consumer.", count(held.ClaimedSuccessors, "later message"))
 	}
 	if name := d.Consumers.NameOf(held.Consumer); name != "" {
-		p.Cause += fmt.Sprintf(" Its consumer is %q.", name)
+		text += fmt.Sprintf(" Its consumer is %q.", name)
 	}
-	return p
+	return text
 }
 
 // sinceLastClaim returns the time since the last claim, or 0 if that is unknown.

@@ -43,10 +43,10 @@ var (
 	delayCodes   = []string{
 		wire.ProblemPaused, wire.ProblemResultTopicUnusable,
 		wire.ProblemUnreadable, wire.ProblemWrongClock, wire.ProblemJobsTimingOut, wire.ProblemTriggerFailing, wire.ProblemInFlightLimit,
-		wire.ProblemNoConsumer, wire.ProblemRateLimited, wire.ProblemFallingBehind, wire.ProblemKeyBlocked, wire.ProblemKeyHeld,
+		wire.ProblemNoConsumer, wire.ProblemRateLimited, wire.ProblemFallingBehind, wire.ProblemKeyBlocked, wire.ProblemHandlerOverdue, wire.ProblemKeyHeld,
 		wire.ProblemJobInterrupted, wire.ProblemConsumerSilent, wire.ProblemMessageHeld, wire.ProblemDeadLetterUnusable, wire.ProblemBackoff,
 	}
-	holdCodes = []string{wire.ProblemConsumerSilent, wire.ProblemKeyHeld, wire.ProblemMessageHeld}
+	holdCodes = []string{wire.ProblemHandlerOverdue, wire.ProblemConsumerSilent, wire.ProblemKeyHeld, wire.ProblemMessageHeld}
 )
 
 // judge returns the worst harm that delays do, or nil.

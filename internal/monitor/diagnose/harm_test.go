@@ -2,6 +2,7 @@ package diagnose_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -178,10 +179,11 @@ func TestScheduledConsumerIsLateOnlyAfterItsDeclaredTime(t *testing.T) {
 }
 
 func TestHungHandlerIsReportedWithOrWithoutAKey(t *testing.T) {
-	for want, sub := range map[string]topics.SubscriptionConfig{"error message_held 1": {}, "error message_held 3": ordered()} {
+	for want, sub := range map[string]topics.SubscriptionConfig{"error message_held 1": {}, "error key_held 4": ordered()} {
 		setup{sub: sub}.run(t, func(f *fixture) {
-			f.send("a", "a", "a")
-			held := f.claim(3)
+			code := strings.Fields(want)[1]
+			f.send("a", "a", "a", "a", "a") // too many to count as stragglers
+			held := f.claim(5)
 			extend := func() {
 				f.Must(f.Consume.Extend(f.T.Context(), f.topic, "worker", held, time.Minute))
 				f.send("b")
@@ -189,9 +191,9 @@ func TestHungHandlerIsReportedWithOrWithoutAKey(t *testing.T) {
 			}
 			extend()
 			f.wantHarm(f.watch(15*time.Minute, extend))
-			f.wantHarm(f.watch(time.Minute, extend), "error message_held")
+			f.wantHarm(f.watch(time.Minute, extend), "error "+code)
 			report := f.want(want)
-			f.wantMessage(report.MessageOf(wire.ProblemMessageHeld), "0 a in_flight 1")
+			f.wantMessage(report.MessageOf(code), "0 a in_flight 1")
 		})
 	}
 }

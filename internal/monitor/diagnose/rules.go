@@ -48,8 +48,8 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 		d.paused(), d.unconfirmed(), d.unreadable(), d.wrongClock(), combine(d.deadLetterQueueUnusable(), d.deadLetterUnusable()),
 		d.resultTopicUnusable(), d.completionTopicUnusable(), d.backfillInterrupted(),
 		cmp.Or(d.destinationUnusable(), d.triggerFailing()), cmp.Or(d.jobsNotStarting(), d.jobsTimingOut()), d.jobInterrupted(), d.noConsumer(), d.stalledConsumer(),
-		d.silentConsumer(), d.keyBlocked(), cmp.Or(d.keyHeld(), d.messageHeld()), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.rateLimited(),
-		d.fallingBehind(), d.backlogFull(), d.retention(), d.retentionHeld(), d.dropped(), d.cursorAhead(),
+		d.handlerOverdue(), d.silentConsumer(), d.keyBlocked(), cmp.Or(d.keyHeld(), d.messageHeld()), d.inFlightLimit(), d.backoff(), d.deadLetters(),
+		d.rateLimited(), d.fallingBehind(), d.backlogFull(), d.retention(), d.retentionHeld(), d.dropped(), d.cursorAhead(),
 	} {
 		if p != nil {
 			problems = append(problems, *p)

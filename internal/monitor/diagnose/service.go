@@ -247,6 +247,8 @@ func (f *Facts) MessageOf(code string) *backlog.PendingMessage {
 		return in.Interrupted
 	case code == wire.ProblemMessageHeld && in.InFlight != nil:
 		return &in.InFlight.PendingMessage
+	case code == wire.ProblemHandlerOverdue && in.Overdue != nil:
+		return &in.Overdue.PendingMessage
 	case code == wire.ProblemRateLimited:
 		return f.Rate.Message
 	case code == wire.ProblemBackoff:

@@ -76,7 +76,7 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			p.Code = wire.ProblemDropped
 		case wire.ProblemBackfillInterrupted:
 			p.Code = wire.ProblemNoConsumer
-		case wire.ProblemMessageHeld, wire.ProblemJobInterrupted:
+		case wire.ProblemMessageHeld, wire.ProblemJobInterrupted, wire.ProblemHandlerOverdue:
 			p.Code = wire.ProblemKeyHeld
 		case wire.ProblemRateLimited, wire.ProblemBacklogNearlyFull, wire.ProblemGroupBehind:
 			p.Code = wire.ProblemFallingBehind

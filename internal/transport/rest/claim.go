@@ -234,13 +234,16 @@ func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
 	if in.Check {
 		return s.checkCancels(c, in)
 	}
-	onlyReports := len(in.Progress) > 0 && in.CountDelivery == nil
+	onlyReports := len(in.Progress) > 0 && in.CountDelivery == nil && !in.Overdue
 	if in.VisibilityTimeout == nil && in.Upload == nil && !in.Message && (!in.References && !onlyReports || in.Start != "") {
 		return queue.Invalid("visibility_timeout", nil, "is required")
 	}
 	visibility, err := seconds("visibility_timeout", in.VisibilityTimeout, queue.MinVisibilityTimeout, queue.MaxVisibilityTimeout)
 	if err != nil {
 		return err
+	}
+	if in.Overdue {
+		return s.reportOverdue(c, in, deref(visibility))
 	}
 	if in.CountDelivery != nil {
 		return s.setExcuse(c, in, deref(visibility))
@@ -259,6 +262,16 @@ func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
 	}
 	return s.respondExtended(c, in, queue.MaxReceipts, func(at *consume.Service, receipts []queue.Receipt, _ []*wire.ReceiptResult) ([]error, error) {
 		return at.ConfirmClaims(c.Context(), c.topic, c.subscription, receipts, deref(visibility))
+	})
+}
+
+// reportOverdue extends claims, and records that their handlers ignore their timeout.
+func (s *server) reportOverdue(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
+	if in.CountDelivery != nil || in.Upload != nil || in.Start != "" || in.References || in.Message {
+		return queue.Invalid("overdue", nil, "cannot be combined with count_delivery, message, references, start or upload; send it in a request of its own")
+	}
+	return s.respondExtended(c, in, queue.MaxReceipts, func(at *consume.Service, receipts []queue.Receipt, _ []*wire.ReceiptResult) ([]error, error) {
+		return at.ExtendOverdue(c.Context(), c.topic, c.subscription, receipts, visibility)
 	})
 }
 

@@ -14,7 +14,7 @@ func (s *server) getMessageStatus(c *requestContext) error {
 	out := wire.MessageStatus{
 		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts,
 		ClaimExpiresAt: wire.Time(m.ClaimExpires), NextAttemptAt: wire.Time(m.NextAttempt),
-		InFlightFor: m.InFlightFor.Seconds(),
+		InFlightFor: m.InFlightFor.Seconds(), Overdue: m.Overdue, Behind: behindOf(&m.PendingMessage),
 		Consumer:    s.sys.Diagnose.ConsumersOf(c.Context(), c.topic, c.subscription, m.PendingMessage).NameOf(m.Consumer),
 		Outcome:     m.Outcome.Kind, OutcomeDetail: m.Outcome.Detail,
 	}

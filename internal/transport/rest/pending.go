@@ -65,11 +65,18 @@ func pendingMessageOf(m *backlog.PendingMessage, consumers presence.List, withCo
 	out := wire.PendingMessage{
 		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts, Consumer: consumers.NameOf(m.Consumer),
 		VisibleAt: wire.Time(m.Visible), ClaimExpiresAt: wire.Time(m.ClaimExpires), NextAttemptAt: wire.Time(m.NextAttempt),
-		InFlightFor: m.InFlightFor.Seconds(),
+		InFlightFor: m.InFlightFor.Seconds(), Overdue: m.Overdue, Behind: behindOf(m),
 	}
 	if withContent {
 		out.Key, out.KeyBase64 = textOrBase64(m.Key)
 		out.Reason, out.Progress = m.Reason, m.Progress
 	}
 	return out
+}
+
+func behindOf(m *backlog.PendingMessage) string {
+	if m.Behind == nil {
+		return ""
+	}
+	return m.Behind.String()
 }

@@ -18,6 +18,9 @@ type MessageStatus struct {
 	NextAttemptAt Time `json:"next_attempt_at,omitzero"`
 	// Consumer names the consumer that holds the message or let its claim expire, if that is known.
 	Consumer string `json:"consumer,omitempty"`
+	// Behind and Overdue are as in PendingMessage.
+	Behind  string `json:"behind,omitempty"`
+	Overdue bool   `json:"overdue,omitempty"`
 	// Outcome says how the message was finished, if State is MessageFinished.
 	Outcome string `json:"outcome,omitempty"`
 	// OutcomeDetail says why the outcome is OutcomeUnknown. It is text for people, and its wording may change.

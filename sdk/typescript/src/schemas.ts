@@ -704,6 +704,8 @@ export type MessageStatus = {
     state: string;
     attempts?: number;
     reason?: string;
+    behind?: string;
+    overdue?: boolean;
     claim_expires_at?: string;
     in_flight_for?: number;
     next_attempt_at?: string;

@@ -22,6 +22,8 @@ const (
 	skippedExpiryTag       AdvisoryTag = 4
 	backoffJitterTag       AdvisoryTag = 5
 	startedTag             AdvisoryTag = 6
+	// HasOverdueTag is set once the subscription has had an overdue handler. Only then is its list of those read.
+	HasOverdueTag AdvisoryTag = 7
 )
 
 // The entries of a ReaderGroup. A ReaderMember has only passedExpiryTag.

@@ -664,6 +664,8 @@ class MessageStatus(TypedDict):
     state: str
     attempts: NotRequired[int]
     reason: NotRequired[str]
+    behind: NotRequired[str]
+    overdue: NotRequired[bool]
     claim_expires_at: NotRequired[str]
     in_flight_for: NotRequired[float]
     next_attempt_at: NotRequired[str]

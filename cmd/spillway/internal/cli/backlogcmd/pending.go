@@ -105,8 +105,13 @@ func pendingList(env *app.Env) *cobra.Command {
 				func(m *wire.PendingMessage) []any {
 					until := cmp.Or(m.ClaimExpiresAt, m.NextAttemptAt)
 					shown := strings.ReplaceAll(m.State, "_", "-")
-					if render.ReadyAgain(m, maxDeliveries) {
+					switch {
+					case render.ReadyAgain(m, maxDeliveries):
 						shown = wire.PendingReady
+					case m.Overdue:
+						shown = "overdue"
+					case m.Behind != "":
+						shown = "behind:" + m.Behind
 					}
 					return []any{
 						m.ID, render.KeyCell(render.PendingKey(m)), shown, m.Attempts, until, m.Consumer, render.InFlightFor(m.InFlightFor),
@@ -116,6 +121,8 @@ func pendingList(env *app.Env) *cobra.Command {
 		})
 	c.Long = c.Short + ".\n\nUNTIL is when the claim on a message in flight expires, or when a waiting message can be claimed again.\n" +
 		"From then on a failed message is shown as ready, but --state waiting still selects it.\n" +
+		"Two states are also in flight: the handler of an overdue message has ignored its timeout, and a message behind:ID\n" +
+		"has not started, because it waits in its consumer for that earlier message of its key.\n" +
 		"IN FLIGHT is how long consumers have held the message at least, not counting failed deliveries.\n" +
 		"For the jobs of an asynchronous trigger, IN FLIGHT is the job's age, and UNTIL is its deadline."
 	c.Example = "  spillway pending list orders billing --state waiting"

@@ -58,7 +58,7 @@ func describeMessageState(m *wire.MessageStatus) string {
 		if held := render.InFlightFor(m.InFlightFor); held != "" {
 			text += ", for at least " + held + " so far"
 		}
-		return text
+		return text + render.HandlerState(m.Overdue, m.Behind)
 	case wire.PendingWaiting:
 		return fmt.Sprintf("waiting for a retry: attempt %d is due at %s", m.Attempts+1, m.NextAttemptAt)
 	case wire.MessageFinished:

@@ -96,6 +96,11 @@ func jobQueueShow(env *app.Env) *cobra.Command {
 			rows = append(rows, [2]any{"problems", strings.Join(render.ProblemLabels(q.Problems), ", ") +
 				"; see: " + render.CommandOn("status", q.Name, q.Subscription)})
 		}
+		for i := range q.Problems {
+			if p := &q.Problems[i]; p.Harmful() {
+				rows = append(rows, [2]any{p.Code, p.Cause + " " + p.Action})
+			}
+		}
 		return s.Print(q, rows)
 	})
 	c.Long = c.Short + ".\n\nFor its settings, use: spillway subscription show QUEUE workers"

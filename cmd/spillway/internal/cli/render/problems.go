@@ -87,7 +87,7 @@ func pendingRows(m *wire.PendingMessage, maxDeliveries int) [][2]string {
 	return [][2]string{
 		{"id", m.ID},
 		{"key", PendingKey(m)},
-		{"state", state},
+		{"state", state + HandlerState(m.Overdue, m.Behind)},
 		{"consumer", m.Consumer},
 		{"attempts", fmt.Sprint(m.Attempts)},
 		{"reason", m.Reason},
@@ -95,6 +95,17 @@ func pendingRows(m *wire.PendingMessage, maxDeliveries int) [][2]string {
 		{"claim expires", TimeAndAge(m.ClaimExpiresAt)},
 		{"next attempt", TimeAndAge(m.NextAttemptAt)},
 	}
+}
+
+// HandlerState returns what to append to the state of a message in flight, if its handler is overdue or has not started.
+func HandlerState(overdue bool, behind string) string {
+	switch {
+	case overdue:
+		return "; its handler has ignored its timeout"
+	case behind != "":
+		return "; not started, because it waits behind " + behind
+	}
+	return ""
 }
 
 // InFlightFor formats a time in flight in whole seconds. It returns "" for less than one.
