@@ -3,6 +3,7 @@ package backlog
 import (
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -11,7 +12,7 @@ import (
 const minHoldAge = time.Hour
 
 // RetentionHold describes the finished messages that retention.consumed cannot drop, because it drops only the start of a
-// segment, and an old message before them is unfinished.
+// segment, and an old message before them is unfinished. A job queue has none.
 type RetentionHold struct {
 	// Messages and Bytes are the totals of all segments. Bytes is estimated from each segment's mean size.
 	Messages, Bytes uint64
@@ -23,6 +24,9 @@ type RetentionHold struct {
 
 func (h *RetentionHold) examine(c *segmentCount, now queue.Millis, disk *diskspace.Volume) {
 	consumed, head := c.view.Retention.Consumed, c.view.Head
+	if catalog.FreesFinishedJobs(c.view.Map.Topic) {
+		return
+	}
 	var holder *unfinishedRange
 	var unfinished queue.Offset
 	for i := range c.ranges {

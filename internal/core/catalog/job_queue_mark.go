@@ -133,3 +133,17 @@ func (m JobQueueMark) Owns(other JobQueueMark) bool {
 func NeedsNoSubscription(t *record.Topic) bool {
 	return t.ServesSNS() || JobQueueMarkOf(t).Part == PartResults
 }
+
+// FreesFinishedJobs reports whether retention.consumed frees a topic's finished messages even behind an unfinished one. That would
+// bring back the earlier values of their keys in a topic with compaction.
+func FreesFinishedJobs(t *record.Topic) bool {
+	return t.Config.Retention.Consumed > 0 && freesOutOfOrder(t, PartJobs)
+}
+
+// FreesSpentLetters reports whether a topic frees the dead letters that were retried, redriven or discarded.
+func FreesSpentLetters(t *record.Topic) bool { return freesOutOfOrder(t, PartDeadLetters) }
+
+func freesOutOfOrder(t *record.Topic, part JobQueuePart) bool {
+	mark := JobQueueMarkOf(t)
+	return mark.Part == part && !mark.Backfill && t.Config.Compaction == ""
+}

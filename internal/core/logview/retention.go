@@ -21,7 +21,7 @@ func (v *View) agedOut(ref *record.Ref) bool {
 // ExpiredForReader reports whether all messages of a ref have passed their time to live, and were meant for the reader.
 func (v *View) ExpiredForReader(ref *record.Ref) bool {
 	replacedByKey := ref.Dropped() && v.Map.Topic.Config.Compaction != ""
-	return ref.Expired(v.Now) && !v.forOtherReader(ref) && !replacedByKey
+	return ref.Expired(v.Now) && !v.forOtherReader(ref) && !replacedByKey && !ref.Freed()
 }
 
 // NoteAged records that a scan discards r, if the reason is the retention age. That includes a payload which expired

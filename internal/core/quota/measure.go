@@ -171,6 +171,7 @@ func (m *measurement) readHeads(ctx context.Context, segments []*record.Segment)
 	m.records += len(heads)
 	m.views = make(map[queue.SegmentID]*logview.View, len(segments))
 	sizes := make(map[queue.SegmentID]*sizeIndex, len(segments))
+	freesBehindStart := catalog.FreesFinishedJobs(m.topic.Topic) || catalog.FreesSpentLetters(m.topic.Topic)
 	for i, seg := range segments {
 		v := m.Views.NewView(m.topic, seg, m.now)
 		v.Head = heads[i]
@@ -182,7 +183,7 @@ func (m *measurement) readHeads(ctx context.Context, segments []*record.Segment)
 			return err
 		}
 		m.views[seg.ID] = v
-		sizes[seg.ID] = m.state.sizes[seg.ID].withHead(v.Head)
+		sizes[seg.ID] = m.state.sizes[seg.ID].withHead(v.Head, freesBehindStart)
 	}
 	m.state.sizes = sizes
 	maps.DeleteFunc(m.state.unexpired, func(id queue.SegmentID, _ firstUnexpired) bool { return sizes[id] == nil })

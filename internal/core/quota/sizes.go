@@ -39,14 +39,15 @@ type point struct {
 }
 
 // withHead returns the index for a newer head. x may be nil.
-func (x *sizeIndex) withHead(h *record.Head) *sizeIndex {
+func (x *sizeIndex) withHead(h *record.Head, freesBehindStart bool) *sizeIndex {
 	first := point{offset: h.Start, bytes: min(h.Dropped, h.Bytes)}
 	if h.Dropped == 0 {
 		first.offset = 0 // messages that have expired may not have been counted
 	}
 	next := &sizeIndex{points: []point{first}, start: h.Start, dropped: h.Dropped}
-	// Compaction by key drops bytes without moving the start, which changes the totals of the earlier points.
-	if x != nil && (x.start != h.Start || x.dropped == h.Dropped) {
+	// Compaction by key drops bytes without moving the start, which changes the totals of the earlier points. So does a job
+	// queue, often in the same pass that moves it.
+	if x != nil && (x.dropped == h.Dropped || x.start != h.Start && !freesBehindStart) {
 		for _, p := range x.points {
 			if p.offset > first.offset && p.offset <= h.Next && p.bytes >= first.bytes && p.bytes <= h.Bytes {
 				next.points = append(next.points, p)

@@ -114,6 +114,8 @@ type Step struct {
 	// gradual is set if the cursor has no capacity for more unreached ranges. The step then starts at the first
 	// unreached message, and the messages that stay count as blocked, so that splits move them to chains.
 	gradual bool
+	// spent has the moved messages, if they are dead letters that can then be freed.
+	spent []queue.Offset
 	// full is set once the step has reached one of its limits.
 	full bool
 }
@@ -267,7 +269,7 @@ func (t *Step) routeRange(ctx context.Context, sel *cursors.Selection, r record.
 	sel.Discarded = append(sel.Discarded, found.Discarded...)
 	msgs := move.Selected(found, 0, "")
 	for i, msg := range msgs {
-		if t.Moved == t.req.Limit || t.continued == maxContinued {
+		if t.Moved == t.req.Limit || t.continued == maxContinued || t.leavesBlock(msg.Offset) {
 			t.Next = msg.Offset
 			break
 		}
@@ -283,6 +285,9 @@ func (t *Step) routeRange(ctx context.Context, sel *cursors.Selection, r record.
 			moved := record.OffsetRange{Lo: msg.Offset, Hi: msg.Offset + 1}
 			sel.Runs, t.update.Done = append(sel.Runs, logview.Run{OffsetRange: moved}), append(t.update.Done, moved)
 			t.Moved++
+			if t.marksSpent() {
+				t.spent = append(t.spent, msg.Offset)
+			}
 		}
 		if to.Topic != nil {
 			t.add(msg, to)
@@ -370,8 +375,12 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 	if err != nil {
 		return err
 	}
+	spent, err := t.markSpent(ctx)
+	if err != nil {
+		return err
+	}
 	commit := func(update []meta.Op) (meta.Result, error) {
-		ops := slices.Concat(guard, update, appends, keepBytes, notCancelled, counts)
+		ops := slices.Concat(guard, update, appends, keepBytes, notCancelled, counts, spent)
 		ops = append(ops, move.OwnershipChecks(msgs, ops)...)
 		results, outcome, err := s.Log.Transact(ctx, ops)
 		if err == nil {

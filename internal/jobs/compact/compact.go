@@ -17,17 +17,17 @@
 // Invariants (those pages give the reasons):
 //   - Every message of an object is owned by at most one ref. A ref is dropped only after, or in the same transaction
 //     as, a record that lists what it owned. So a crash loses nothing, and any later run continues from the records.
-//   - Refs are dropped in two ways: by a pageRewrite, or by a deleteBatch. Retention raises the segment's start first.
-//     It needs neither for pages that own only payload records which the store will expire.
-//   - A page is replaced only if it still has the version that was read, and only while the intent record of its
-//     rewrite is pending. A compactor that takes over a lease first recovers the rewrites of the previous holder, whose
-//     late writes then fail.
+//   - Refs are dropped by a pageRewrite, a freeStep or a deleteBatch. Retention raises the segment's start before the last.
+//     It needs none for pages that own only payload records which the store will expire.
+//   - A page is replaced only if it still has the version that was read, and only in one transaction with its garbage
+//     record, or while the intent record of its rewrite is pending. A compactor that takes over a lease first recovers
+//     the rewrites of the previous holder, whose late writes then fail.
 //   - An object is deleted one grace period after its last owner was dropped, unless an object reference keeps it. A
 //     new ref to shared bytes is created only in a transaction that checks that an owner still exists.
 //   - A payload record that would expire before its topic's retention age is moved into an object, or else its messages
 //     are counted as lost (docs/internals/retention.md#raising-the-age).
 //   - Work that is skipped for lack of time holds back what depends on it, as failed work does.
-//   - Merging only moves bytes: offsets, IDs, times and headers do not change. Where compaction by key drops messages,
+//   - Merging only moves bytes: offsets, IDs, times and headers do not change. Where messages are dropped behind the start,
 //     refs without bytes preserve the offsets of the others (docs/internals/compaction.md#compaction-by-key).
 //
 // Pitfalls:
@@ -53,6 +53,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/inuse"
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/features/activity"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
@@ -142,13 +143,20 @@ type Service struct {
 	reclaim        reclaimState
 	// removedPurges maps a topic's ID to its count of purges when RemovePurged last succeeded.
 	removedPurges sync.Map
+	// freed, sharers and scheduledLetters save the retention of job queues from repeating its reads.
+	freed            lru.Cache[queue.SegmentID, freeProgress]
+	sharers          lru.Cache[queue.TopicID, sharersProgress]
+	scheduledLetters lru.Cache[queue.TopicID, struct{}]
 }
 
 // New returns a Service.
 func New(d Deps) *Service {
 	d.Tuning = d.withDefaults()
 	d.Activity = cmp.Or(d.Activity, activity.New(activity.Deps{}))
-	s := &Service{Deps: d}
+	s := &Service{
+		Deps: d, freed: lru.New[queue.SegmentID, freeProgress](lru.FleetSize),
+		sharers: lru.New[queue.TopicID, sharersProgress](lru.FleetSize), scheduledLetters: lru.New[queue.TopicID, struct{}](lru.FleetSize),
+	}
 	if d.PaidCalls {
 		s.orphanDelay = paidOverdueAge
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -18,6 +19,8 @@ type removalPass struct {
 	// lineage is set if the topic is a fork. forked is set if the topic has forks, which keep its segments alive.
 	lineage record.Lineage
 	forked  bool
+	// hasSpentMarks is set for the dead-letter topic of a job queue.
+	hasSpentMarks bool
 }
 
 func (s *Service) newRemovalPass(removal *record.Removal, version meta.Version) *removalPass {
@@ -153,6 +156,7 @@ func (r *removalPass) readTopic(ctx context.Context) (segments []queue.SegmentID
 			segments = append(segments, rec.ID)
 		case *record.Topic:
 			r.forked = len(rec.Forks) > 0
+			r.hasSpentMarks = catalog.JobQueueMarkOf(rec).Part == catalog.PartDeadLetters
 		case *record.Fork:
 			r.lineage = r.lineage.With(rec)
 		case *record.Subscription:

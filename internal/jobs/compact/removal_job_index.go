@@ -10,6 +10,11 @@ import (
 // deleteJobIndexes deletes the records that lookups of results read, and cancel marks. subs are the topic's current subscriptions. Those that have no
 // lookups any more leave their records to expire.
 func (r *removalPass) deleteJobIndexes(ctx context.Context, subs []*record.Subscription) error {
+	if r.hasSpentMarks && r.removal.Subscription == "" {
+		if err := r.deletePartition(ctx, record.CancelMarksPK(record.SpentMarksOwner(r.removal.Topic))); err != nil {
+			return err
+		}
+	}
 	var owners []string
 	for _, sub := range subs {
 		if sub.ResultLookup > 0 || sub.JobQueue {

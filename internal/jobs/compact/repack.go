@@ -142,7 +142,7 @@ func (s *Service) repackTopic(
 		return before, true, err
 	}
 	// The entries come first, so that a message that is promoted in the meantime is found in its segment.
-	done, err = s.repackDelayed(ctx, topic)
+	done, err = s.repackDelayed(ctx, topic, ctx.Err)
 	errs := []error{err}
 	forks, err := s.descendantsOf(ctx, topic)
 	if errors.Is(err, errForksChanged) {

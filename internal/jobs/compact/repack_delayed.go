@@ -14,8 +14,8 @@ import (
 )
 
 // repackDelayed copies the messages of each delayed entry that does not have its object to itself. done is false if there
-// was such an entry, because it may have been too recent, or have changed during the copy.
-func (s *Service) repackDelayed(ctx context.Context, topic *record.Topic) (done bool, _ error) {
+// was such an entry, because it may have been too recent, or have changed during the copy. It stops at an error of checkTime.
+func (s *Service) repackDelayed(ctx context.Context, topic *record.Topic, checkTime func() error) (done bool, _ error) {
 	if !topic.EverDelayed() || topic.State == record.TopicDeleting {
 		return true, nil
 	}
@@ -33,7 +33,7 @@ func (s *Service) repackDelayed(ctx context.Context, topic *record.Topic) (done 
 			for _, item := range page.Items {
 				entries.From = meta.After(item.Record.Key().SK)
 				d, ok := item.Record.(*record.Delayed)
-				if !ok || topic.Purged(d) || !sharesObject(d) || !s.canCopy(&d.Ref) {
+				if !ok || topic.Purged(d) || !sharesObject(d) || !s.canCopy(&d.Ref) || s.PaidCalls && d.Ref.Inline {
 					continue
 				}
 				done = false
@@ -45,6 +45,9 @@ func (s *Service) repackDelayed(ctx context.Context, topic *record.Topic) (done 
 				return false, err
 			}
 			more = page.More
+			if err := checkTime(); more && err != nil {
+				return false, err
+			}
 		}
 	}
 	return done, nil
@@ -101,15 +104,18 @@ func (s *Service) storeCopy(ctx context.Context, r *record.Ref, data []byte, unc
 		return meta.Put{Record: &record.Payload{ID: id, Data: data}, If: meta.Absent(), Version: meta.NewVersion(s.IDs)}, nil
 	}
 	r.Object, r.Inline = blob.PrefixBatches+id, false
-	intent := &record.Garbage{
-		Due: now.Add(queue.GracePeriod), ID: s.IDs.ID(), Pending: true, Runs: []record.Run{{Object: r.Object, Count: r.Total, Total: r.Total}},
-	}
+	return s.putPending(ctx, record.Run{Object: r.Object, Count: r.Total, Total: r.Total}, data, unchanged)
+}
+
+// putPending stores an object, all of whose messages are in run. Its result and unchanged are as for storeCopy.
+func (s *Service) putPending(ctx context.Context, run record.Run, data []byte, unchanged meta.Check) (meta.Op, error) {
+	intent := &record.Garbage{Due: s.Clock.Millis().Add(queue.GracePeriod), ID: s.IDs.ID(), Pending: true, Runs: []record.Run{run}}
 	// A late duplicate of this put must not restore the intent record after the commit, which would delete a live object.
 	put := meta.Put{Record: intent, If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
 	if _, err := s.Meta.Transact(ctx, []meta.Op{put, unchanged}); err != nil {
 		return nil, err
 	}
 	expected := blob.Expected{Size: int64(len(data)), CRC32C: blob.CRC32C(data), HasCRC32C: true}
-	_, err := s.Blob.Put(ctx, r.Object, bytes.NewReader(data), expected)
+	_, err := s.Blob.Put(ctx, run.Object, bytes.NewReader(data), expected)
 	return meta.Delete{Key: intent.Key(), If: meta.At(put.Version), Kind: meta.KindGarbage}, err
 }

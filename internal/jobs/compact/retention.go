@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -46,7 +48,9 @@ type retentionPass struct {
 	retired       []queue.SubscriptionID
 	// excess is the number of bytes that must still be dropped to meet the size limit.
 	excess uint64
-	left   remainder
+	// freedSoon is the size of the finished jobs that a later pass will free.
+	freedSoon uint64
+	left      remainder
 	// backlogs has the heads of the segments with many pages to delete, if the topic has severalSegments.
 	backlogs        []*record.Head
 	severalSegments bool
@@ -58,7 +62,9 @@ type retentionPass struct {
 	busy bool
 	// hasBacklog is set if a step has ended its turn, and left the rest to a pass that is due at once.
 	hasBacklog bool
-	report     Report
+	// releasedShared is set by noteReleased.
+	releasedShared bool
+	report         Report
 }
 
 func (s *Service) newRetentionPass() *retentionPass {
@@ -148,7 +154,7 @@ func (s *Service) retainAfterRoll(ctx context.Context, id queue.TopicID) (Report
 // messages to drop.
 func (rp *retentionPass) hasLimits() bool {
 	return rp.topic != nil && rp.topic.State != record.TopicDeleting &&
-		(rp.topic.Config.Retention != (record.Retention{}) || rp.topic.AgeRaised != 0)
+		(rp.topic.Config.Retention != (record.Retention{}) || rp.topic.AgeRaised != 0 || catalog.FreesSpentLetters(rp.topic))
 }
 
 // isTruncated reports whether the topic's segments may have messages that it no longer reads, because it was truncated,
@@ -223,6 +229,8 @@ type segmentCut struct {
 	dropped                   map[record.DropReason]record.Dropped
 	// lost are the ranges that are dropped whether or not subscriptions have finished them.
 	lost []record.OffsetRange
+	// freed are the placeholders that the cut has passed. They may stand for cancelled jobs that a cursor still has.
+	freed []record.OffsetRange
 	// consumed caches the offset below which all subscriptions and reader groups have finished everything.
 	consumed *queue.Offset
 	// cleaned caches the result of cleanedUpTo.
@@ -266,13 +274,23 @@ func (rp *retentionPass) run(ctx context.Context, all []*segmentCut) (err error)
 	if err := cmp.Or(rp.raiseStart(ctx, all), limitsErr); err != nil {
 		return err
 	}
+	if rp.topic.Config.Retention.Bytes == 0 { // after all cuts, which free more for each call
+		for _, sc := range all {
+			if _, err := rp.freeFinished(ctx, sc, false); err != nil {
+				return err
+			}
+		}
+	}
 	if err := rp.releaseBodies(ctx, all); err != nil || rp.topic.State == record.TopicDeleting {
 		return err
 	}
 	if err := rp.movePayloads(ctx, all); err != nil {
 		return err
 	}
-	return rp.markEmptyDrained(ctx, all)
+	if err := rp.markEmptyDrained(ctx, all); err != nil {
+		return err
+	}
+	return rp.copySharers(ctx)
 }
 
 // applyLimits first drops messages by TTL, age and consumption. If the topic still exceeds its size limit, it then
@@ -297,6 +315,9 @@ func (rp *retentionPass) applyLimits(ctx context.Context, all []*segmentCut) err
 	}
 	if limit == 0 {
 		return nil
+	}
+	if err := rp.freeBeforeSizeLimit(ctx, all); err != nil {
+		return err
 	}
 	if err := rp.applySizeLimit(ctx, all); err != nil {
 		return err
@@ -550,7 +571,11 @@ func (rp *retentionPass) cutAt(sc *segmentCut, reason record.DropReason, end que
 	}
 	rp.excess -= min(rp.excess, bytes)
 	sc.cutBytes += bytes
-	if sc.ref.Dropped() { // already dropped by compaction
+	rp.noteReleased(sc.ref.Ref)
+	if sc.ref.Freed() {
+		sc.freed = rangeset.Append(sc.freed, record.OffsetRange{Lo: sc.cut, Hi: sc.ref.end})
+	}
+	if sc.ref.Dropped() { // already counted
 		sc.cut, sc.ref = sc.ref.end, locatedRef{}
 		return
 	}
@@ -600,7 +625,9 @@ func (rp *retentionPass) applySizeLimit(ctx context.Context, all []*segmentCut) 
 	for _, sc := range all {
 		total += sc.remainingBytes()
 	}
-	if limit == 0 || total <= limit || rp.hasBacklog { // with a backlog, total includes messages that the other limits drop
+	total -= min(total, rp.freedSoon)
+	// With a backlog, total includes messages that the other limits drop. So it does in a job queue after a conflict.
+	if limit == 0 || total <= limit || rp.hasBacklog || rp.busy && catalog.FreesFinishedJobs(rp.topic) {
 		return nil
 	}
 	rp.excess = total - limit

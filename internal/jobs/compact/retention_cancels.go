@@ -3,6 +3,8 @@ package compact
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -14,8 +16,10 @@ import (
 // pass drops more, or removes the segment.
 func (rp *retentionPass) freeCancelMarks(ctx context.Context, sc *segmentCut) error {
 	end := sc.head.Start
-	if len(sc.lost) > 0 {
-		end = min(end, sc.lost[0].Lo)
+	for _, unfinished := range [][]record.OffsetRange{sc.lost, sc.freed} {
+		if len(unfinished) > 0 {
+			end = min(end, unfinished[0].Lo)
+		}
 	}
 	if end < record.CancelBlock || rp.isTruncated() && rp.now.Sub(rp.topic.Modified) < queue.ClockSlack {
 		return nil
@@ -25,12 +29,17 @@ func (rp *retentionPass) freeCancelMarks(ctx context.Context, sc *segmentCut) er
 
 // deleteCancelMarks deletes the marks of a segment's blocks that lie below end, and flushes d. Only a job queue has any to look for.
 func (rp *retentionPass) deleteCancelMarks(ctx context.Context, d *deleteBatch, seg queue.SegmentID, end queue.Offset) error {
+	var owners []string
 	for _, sub := range rp.subs {
-		if !sub.JobQueue {
-			continue
+		if sub.JobQueue {
+			owners = append(owners, record.ResultIndexOwner(sub))
 		}
-		first, kept := record.CancelMarksKey(sub, queue.MessageID{Segment: seg}), record.CancelMarksKey(sub, queue.MessageID{Segment: seg, Offset: end})
-		for item, err := range meta.Items(ctx, rp.Meta, meta.Range{PK: first.PK, From: first.SK, To: kept.SK, IncludeDamaged: true}) {
+	}
+	if catalog.FreesSpentLetters(rp.topic) {
+		owners = append(owners, record.SpentMarksOwner(rp.topic.ID))
+	}
+	for _, owner := range owners {
+		for item, err := range meta.Items(ctx, rp.Meta, marksBetween(owner, seg, 0, end)) {
 			if err != nil {
 				return err
 			}
@@ -40,4 +49,35 @@ func (rp *retentionPass) deleteCancelMarks(ctx context.Context, d *deleteBatch, 
 		}
 	}
 	return d.flush(ctx)
+}
+
+// marksBetween returns the query for the blocks from that of one offset up to, but without, that of another.
+func marksBetween(owner string, seg queue.SegmentID, from, to queue.Offset) meta.Range {
+	key := func(off queue.Offset) meta.Key {
+		return (&record.CancelMarks{Owner: owner, Segment: seg, First: off - off%record.CancelBlock}).Key()
+	}
+	return meta.Range{PK: key(from).PK, From: key(from).SK, To: key(to).SK, IncludeDamaged: true}
+}
+
+// blockMarks has the bits of record.CancelMarks as ascending ranges.
+type blockMarks struct{ requested, confirmed []record.OffsetRange }
+
+// readMarks returns an owner's marks of the messages from a segment's cut on. Damaged ones count as absent, which keeps their messages.
+func (rp *retentionPass) readMarks(ctx context.Context, owner string, sc *segmentCut) (all blockMarks, _ error) {
+	for item, err := range meta.Items(ctx, rp.Meta, marksBetween(owner, sc.ID, sc.cut, sc.head.Next+record.CancelBlock)) {
+		if err != nil {
+			return blockMarks{}, err
+		}
+		marks, ok := item.Record.(*record.CancelMarks)
+		if !ok {
+			continue
+		}
+		for off := range marks.Requested.From(marks.First) {
+			all.requested = rangeset.Append(all.requested, record.OffsetRange{Lo: off, Hi: off + 1})
+		}
+		for off := range marks.Confirmed.From(marks.First) {
+			all.confirmed = rangeset.Append(all.confirmed, record.OffsetRange{Lo: off, Hi: off + 1})
+		}
+	}
+	return all, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
@@ -102,6 +103,11 @@ func (rp *retentionPass) truncate(ctx context.Context, commit commitFunc, sc *se
 		head := *sc.head
 		head.Start, head.Dropped = cut.Start, cut.Dropped
 		sc.head = &head
+		for _, op := range guards {
+			if put, ok := op.(meta.Put); ok && put.Record.Kind() == meta.KindSegment {
+				sc.version = put.Version
+			}
+		}
 	}
 	return err
 }
@@ -211,47 +217,54 @@ func (s *Service) unfinished(
 	if sub.StartsAfter(seg) {
 		return nil, nil
 	}
-	ranges, err := s.unfinishedInCursor(ctx, sub, seg, head)
-	for i, r := range ranges { // a purge leaves the cursor behind until the next claim
-		ranges[i].Lo = min(max(r.Lo, sub.Cut[seg.ID]), r.Hi)
+	cur, err := s.readCursor(ctx, sub, seg, head)
+	for i, r := range cur.unfinished { // a purge leaves the cursor behind until the next claim
+		cur.unfinished[i].Lo = min(max(r.Lo, sub.Cut[seg.ID]), r.Hi)
 	}
-	return ranges, err
+	return cur.unfinished, err
 }
 
-func (s *Service) unfinishedInCursor(
-	ctx context.Context, sub *record.Subscription, seg *record.Segment, head *record.Head,
-) ([]record.OffsetRange, error) {
+// cursorState is what the records of a cursor hold. Its ranges are in no particular order, and may overlap or be empty.
+type cursorState struct {
+	// claimed is the part of unfinished that is in claims. next is the first offset that no claim has passed.
+	unfinished, claimed []record.OffsetRange
+	next                queue.Offset
+	hasLeaves           bool
+}
+
+func (c *cursorState) addClaims(cur *record.Cursor) {
+	for id := range cur.Claims {
+		c.claimed = append(c.claimed, cursors.HeldBy(cur, id)...)
+	}
+}
+
+func (s *Service) readCursor(ctx context.Context, sub *record.Subscription, seg *record.Segment, head *record.Head) (cursorState, error) {
 	cur, _, err := meta.Fetch[*record.Cursor](ctx, s.Meta, record.CursorKey(sub.ID, seg.ID))
 	if queue.Is(err, queue.KindNotFound) {
-		return []record.OffsetRange{{Lo: sub.StartOffset(seg, head), Hi: head.Next}}, nil
+		return cursorState{unfinished: []record.OffsetRange{{Lo: sub.StartOffset(seg, head), Hi: head.Next}}}, nil
 	}
 	if err != nil {
-		return nil, err
+		return cursorState{}, err
 	}
-	var out []record.OffsetRange
+	c := cursorState{next: cur.Next, hasLeaves: cur.Leaves.End != 0}
 	next := cur.Committed
 	for _, done := range cur.Done {
-		out = append(out, record.OffsetRange{Lo: next, Hi: done.Lo})
+		c.unfinished = append(c.unfinished, record.OffsetRange{Lo: next, Hi: done.Lo})
 		next = done.Hi
 	}
-	out = append(out, record.OffsetRange{Lo: next, Hi: max(next, head.Next)})
-	if cur.Leaves.End == 0 {
-		return out, nil
+	c.unfinished = append(c.unfinished, record.OffsetRange{Lo: next, Hi: max(next, head.Next)})
+	c.addClaims(cur)
+	if !c.hasLeaves {
+		return c, nil
 	}
 	for leaf, err := range meta.Records[*record.Cursor](ctx, cur.Leaves.In(s.Meta), record.AllLeaves(sub.ID, seg.ID)) {
 		if err != nil {
-			return nil, err
+			return cursorState{}, err
 		}
-		for _, cl := range leaf.Claims {
-			for _, p := range cl.Parts {
-				out = append(out, p.OffsetRange)
-			}
-		}
-		for i := range leaf.Retries {
-			out = append(out, leaf.Retries[i].OffsetRange)
-		}
+		c.unfinished = append(c.unfinished, cursors.UnfinishedIn(leaf)...)
+		c.addClaims(leaf)
 	}
-	return out, nil
+	return c, nil
 }
 
 // committed returns the offset below which a subscription has finished everything in a segment.

@@ -240,6 +240,9 @@ func (s *Service) firstDrop(st TopicState, oldest queue.Millis) (due queue.Milli
 	if limits.Consumed > 0 && hasConsumers && (finished || st.Retained.Due == 0) {
 		due = queue.Earlier(due, s.consumedDue(limits, oldest, st.Bytes))
 	}
+	if catalog.FreesFinishedJobs(st.Topic) && !finished && st.Bytes >= largeBodyBytes { // later jobs may be finished
+		due = queue.Earlier(due, max(s.consumedDue(limits, oldest, SmallTopicBytes), now.Add(s.freeInterval())))
+	}
 	return cmp.Or(due, now.Add(maxInterval))
 }
 

@@ -2,6 +2,7 @@ package compact
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
@@ -21,7 +22,7 @@ type TopicState struct {
 // makes store calls only to bring the topic's retention pass forward. It returns when the topic needs another visit, or 0.
 func (s *Service) Visit(ctx context.Context, st TopicState) (next queue.Millis, _ error) {
 	next, err := s.visitRetention(ctx, st)
-	return queue.Earlier(next, s.visitRepack(st)), err
+	return queue.Earlier(next, s.visitRepack(st)), errors.Join(err, s.visitDeadLetters(ctx, st))
 }
 
 // touch makes a topic active before the compactor changes what it stores, so that the overview reads it again and it is

@@ -19,7 +19,7 @@ func (d diagnosis) retentionHeld() *wire.Problem {
 		Code: wire.ProblemRetentionHeld, Severity: wire.SeverityInfo, Messages: h.Messages, Since: wire.Time(h.Visible),
 		Cause: fmt.Sprintf("Message %s has been unfinished for %s, so retention keeps about %s of finished messages behind it.",
 			h.Holder, FormatDuration(d.Now.Sub(h.Visible)), siunit.Bytes(h.HolderBytes)),
-		Action:  "Process, skip or dead-letter the message. A dead-letter topic prevents this.",
+		Action:  "Process, skip or dead-letter the message. For long or postponed jobs, use a job queue, which frees each finished one.",
 		Command: commandLine("pending show", []string{d.topic, d.Subscription.Name, h.Holder.String()}),
 	}
 	if h.Bytes > h.HolderBytes {

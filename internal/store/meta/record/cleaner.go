@@ -15,6 +15,14 @@ func DroppedRef(count uint32, at queue.Millis) Ref {
 // counts for it.
 func (r *Ref) Dropped() bool { return r.Object == "" }
 
+// FreedRef returns a DroppedRef for finished jobs or spent dead letters. Unlike other placeholders, it expires at its own time.
+func FreedRef(count uint32, at queue.Millis) Ref {
+	return Ref{Kind: RefBatch, Count: count, Created: at, MinExpires: at, MaxExpires: at}
+}
+
+// Freed reports whether the ref is a FreedRef.
+func (r *Ref) Freed() bool { return r.Dropped() && r.MaxExpires == r.Created }
+
 // CleanerCheckpoint is the progress of compaction by key in a topic with LatestPerKey (docs/internals/compaction.md#compaction-by-key).
 // Compaction processes segments by epoch, and therefore each key's messages in order.
 type CleanerCheckpoint struct {
