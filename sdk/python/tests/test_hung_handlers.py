@@ -2,10 +2,12 @@
 
 import asyncio
 import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any
 from unittest.mock import patch
 
-from trigger_support import TriggerSupport, batch_event
+from trigger_support import Handle, TriggerSupport, batch_event
 
 from spillway import AsyncPriorityConsumer, Message, PriorityConsumer, Source
 from support import Awaited, both_flavors
@@ -17,6 +19,16 @@ class HungHandlers(TriggerSupport):
 
     async def act(self, action: str, **request: object) -> Any:  # noqa: ANN401
         return await self.admin.call("POST", f"/v1/topics/{self.topic}/subscriptions/s/{action}", request)
+
+    @asynccontextmanager
+    async def running(self, handler: Handle, **options: object) -> AsyncIterator[Any]:
+        """Ends the hung handler too, or a failed assertion would keep the stop waiting."""
+        async with super().running(handler, **options) as consumer:
+            try:
+                yield consumer
+            finally:
+                consumer.stop()
+                self.hung.resume.set()
 
     def hanging_on(self, body: str) -> Any:  # noqa: ANN401
         """Returns a handler that hangs on one body, and records all in `self.started`."""
@@ -119,8 +131,6 @@ class HungHandlers(TriggerSupport):
             await self.act("release", receipts=[self.hung.messages[0].job_reference().receipt], delay=0)
             await self.until(lambda: consumer.health().waiting or len(self.started) > 2)
             self.assertEqual(self.started, ["first", "hang"])
-            consumer.stop()
-            self.hung.resume.set()
 
     async def test_target_gives_back_a_message_that_it_still_runs(self) -> None:
         webhook = self.webhook(self.hanging_on("a"))
