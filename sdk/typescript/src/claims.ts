@@ -6,6 +6,7 @@ import type { Features } from "./features.js";
 import { batches, JobWatch, MAX_VALUES, type Progress } from "./job-watch.js";
 import { REASON_POSTPONED } from "./outcomes.js";
 import { type Json, sleep } from "./platform.js";
+import { Postponements } from "./postponements.js";
 import { type EncodedResult, isResultBlocked } from "./result.js";
 import { isRefusal, ResultAcks } from "./result-acks.js";
 import { backoffDelay, retryBatch } from "./retry.js";
@@ -13,11 +14,6 @@ import type { ClaimedEntry, Subscription } from "./subscription.js";
 import { traceSettle } from "./tracing.js";
 
 const MAX_PIGGYBACKED_ACKS = 100;
-/** How many milliseconds a postponement waits for others to share its request. */
-const POSTPONE_LINGER = 20;
-// A postponement may be lengthened by this fraction of its delay, up to these seconds, so that it can share a request.
-const POSTPONE_SLACK = 0.05;
-const MAX_POSTPONE_SLACK = 1;
 // The bounds of the timeout of an attempt, in seconds.
 const MIN_EXTEND_TIMEOUT = 0.25;
 const MIN_SETTLE_TIMEOUT = 1;
@@ -63,8 +59,6 @@ export type Stored = { isStored: boolean; error?: unknown };
 
 export type ReleaseFields = { reason?: string; stack_trace?: string; delay?: number; dead_letter?: boolean; count_delivery?: boolean };
 
-type Postponement = { receipt: string; delay: number };
-
 /** Acks that a claim request carries. `finish` takes the outcome of that request. */
 type PiggybackedAcks = { receipts: string[]; finish(results?: Results["results"], error?: unknown): void };
 
@@ -101,24 +95,6 @@ function errorsOf({ results }: Results): (SpillwayError | undefined)[] {
   return results.map(({ error }) => error && toError(error)).map((error) => (error instanceof JobCancelledError ? undefined : error));
 }
 
-/**
- * Returns the receipts for each release request, by its delay. Delays differ slightly if handlers compute them from one due time.
- * Such messages get the longest of their delays, so that none returns early.
- */
-function groupPostponements(postponements: Postponement[]): Map<number, string[]> {
-  const groups = new Map<number, string[]>();
-  let longest = Infinity;
-  postponements.sort((a, b) => b.delay - a.delay);
-  for (const { receipt, delay } of postponements) {
-    if (longest - delay > Math.min(delay * POSTPONE_SLACK, MAX_POSTPONE_SLACK)) {
-      longest = delay;
-      groups.set(longest, []);
-    }
-    groups.get(longest)!.push(receipt);
-  }
-  return groups;
-}
-
 /** Extends claims until they are settled. A request that fails is only reported: the claim expires and the message returns. */
 export class Claims {
   readonly results = new ResultAcks<Claim>((claims) => this.#sendResults(claims), (error) => this.subscription.warn(error));
@@ -132,9 +108,7 @@ export class Claims {
   #lastResultError?: unknown;
   #acksDueAt = Infinity;
   #ackTimer?: ReturnType<typeof setTimeout>;
-  readonly #postponements: Postponement[] = [];
-  #postponementsDueAt = Infinity;
-  #postponeTimer?: ReturnType<typeof setTimeout>;
+  readonly #postponements = new Postponements((receipts, delay) => void this.#sendPostponements(receipts, delay));
   /** Each ack or release has its own controller, because Node.js warns about a signal with more than ten listeners. */
   readonly #settling = new Map<AbortController, Promise<unknown>>();
   #extending?: Promise<void>;
@@ -256,9 +230,7 @@ export class Claims {
     const progress = this.#letGo([claim]);
     if (progress) await progress;
     if (delay === 0 || hasFollowers) return this.#sendPostponements([claim.entry.receipt], delay);
-    this.#postponements.push({ receipt: claim.entry.receipt, delay });
-    this.#postponementsDueAt = Math.min(this.#postponementsDueAt, performance.now() + POSTPONE_LINGER);
-    this.#postponeTimer ??= setTimeout(() => this.#flushPostponements(), POSTPONE_LINGER);
+    this.#postponements.add(claim.entry.receipt, delay);
     return undefined;
   }
 
@@ -320,7 +292,7 @@ export class Claims {
   /** Sends the acks, postponements and extensions that are due, and cancels the handlers of expired claims. */
   maintain(now: number): void {
     if (now >= this.#acksDueAt) this.#flushAcks();
-    if (now >= this.#postponementsDueAt) this.#flushPostponements(); // handlers that block the event loop hold up the timer
+    if (now >= this.#postponements.dueAt) this.#postponements.flush(); // handlers that block the event loop hold up the timer
     this.keeper?.beat();
     this.#adoptExtensions(now);
     const expired = [...this.#held].filter((claim) => now >= claim.expiresAt);
@@ -339,7 +311,7 @@ export class Claims {
   /** Sends the queued acks and postponements now. */
   flush(): void {
     this.#flushAcks();
-    this.#flushPostponements();
+    this.#postponements.flush();
   }
 
   /** Waits for the acks, releases and extensions that are in flight. */
@@ -416,13 +388,6 @@ export class Claims {
       const fields = claims.some(hasProgress) ? await progressOf(claims) : {};
       return this.#settleBatch("ack", claims.map(receiptOf), fields, signal, extended);
     });
-  }
-
-  #flushPostponements(): void {
-    clearTimeout(this.#postponeTimer);
-    this.#postponeTimer = undefined;
-    this.#postponementsDueAt = Infinity;
-    for (const [delay, receipts] of groupPostponements(this.#postponements.splice(0))) void this.#sendPostponements(receipts, delay);
   }
 
   #sendPostponements(receipts: string[], delay: number): Promise<unknown> {

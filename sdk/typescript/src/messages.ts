@@ -98,7 +98,7 @@ export type OnProgress = (progress: string) => void;
 /** What connects a message with the worker that handles it. */
 type Worker = { onProgress?: OnProgress; stop?: Stop };
 
-// A message is a plain object whose enumerable properties are all data, so that it can be logged or posted to a thread.
+// A message's enumerable properties are all data, so that it can be logged or posted to a thread.
 const CONTEXT = Symbol("context");
 type Context = Worker & {
   /** It is absent in a message from `makeMessage`. */
@@ -119,7 +119,8 @@ type Context = Worker & {
 };
 type Internal = Message & { [CONTEXT]: Context };
 
-const MEMBERS = Object.entries<PropertyDescriptor & ThisType<Internal>>({
+/** Defining these on each message would cost a quarter of the time of a fast job. */
+const MEMBERS: Record<string, PropertyDescriptor & ThisType<Internal>> = {
   keyText: {
     get() {
       return toKeyText(this.key);
@@ -165,7 +166,9 @@ const MEMBERS = Object.entries<PropertyDescriptor & ThisType<Internal>>({
   file: { value: file },
   save: { value: save },
   url: { value: url },
-});
+  toJSON: { value: toJSON },
+};
+const PROTOTYPE: object = Object.defineProperties({}, MEMBERS);
 
 const NOT_DOWNLOADED: PropertyDescriptor & ThisType<Internal> = {
   enumerable: false,
@@ -184,6 +187,10 @@ function listenForStop({ stop, isHandled }: Context): NonNullable<Context["stopL
   if (stop?.hasBegun) abort();
   else if (!isHandled) stop?.signal.addEventListener("abort", abort);
   return { signal: controller.signal, abort };
+}
+
+function toJSON(this: Internal): object {
+  return { ...this };
 }
 
 function json(this: Internal): unknown {
@@ -291,11 +298,10 @@ export function toMessage<T>(origin: Origin | undefined, entry: Entry, cancellat
   const reference = entry.reference?.length ? entry.reference : undefined;
   if (reference) validateFormat(reference);
   const [key, body] = [toBytes(entry.key, entry.key_base64), toBytes(entry.body, entry.body_base64)];
-  const message = { id, key, body, headers, dedup_id, attempt, created_at: new Date(entry.created_at) } as Message<T>;
+  const message: Message<T> = Object.assign(Object.create(PROTOTYPE), { id, key, body, headers, dedup_id, attempt, created_at: new Date(entry.created_at) });
   const stored = reference && origin && new StoredBody(origin, id, reference.length, reference);
   const context: Context = { origin, cancellation, onProgress, stop, id, size: stored?.size ?? body.length, stored, isInMemory: !stored };
   Object.defineProperty(message, CONTEXT, { value: context });
-  for (const [name, member] of MEMBERS) Object.defineProperty(message, name, member); // faster than defineProperties
   if (reference) Object.defineProperty(message, "body", NOT_DOWNLOADED);
   return message;
 }

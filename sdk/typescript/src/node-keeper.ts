@@ -63,7 +63,7 @@ class ThreadKeeper implements ClaimKeeper {
   }
 
   add(receipt: string): void {
-    if (receipt.length >= SLOT_BYTES || this.#offsets.has(receipt)) return;
+    if (receipt.length >= SLOT_BYTES) return;
     if (this.#freeOffsets.length === 0) this.#grow();
     const offset = this.#freeOffsets.pop()!;
     const table = this.#table;

@@ -12,7 +12,7 @@ import { certificate, endpoint, setUp, token, until } from "./support.js";
 import { serve } from "./trigger-support.js";
 
 const LIMIT = { timeout: 120_000 };
-const VISIBILITY = 4;
+const VISIBILITY = 8;
 /** The thread extends four times in a visibility timeout. */
 const OUTLASTING = 6;
 
@@ -27,10 +27,12 @@ async function setUpBlocking(t: TestContext, bodies: string[], tls?: https.Serve
   for (const body of bodies) await fixture.producer.send(body);
   await fixture.seal();
   const extensions: Extension[] = [];
+  const unblocked = Promise.withResolvers<void>();
   const listener: Parameters<typeof serve>[1] = async (request, response) => {
     const body = `${await buffer(request)}`;
     const isFromThread = !request.headers["accept-encoding"];
     if (isFromThread && request.url!.startsWith("/away")) return void response.writeHead(503).end();
+    if (request.url!.endsWith("/ack") || body.includes('"ack"')) await unblocked.promise; // a finished job stays unacknowledged
     const path = request.url!.replace(/^.*?(?=\/v1\/|\/healthz)/, "");
     // One claim gets all jobs, as if the worker had measured fast handlers.
     const forwarded = path.endsWith("/claims") ? JSON.stringify({ ...JSON.parse(body), max_messages: 10 }) : body || undefined;
@@ -62,6 +64,7 @@ async function setUpBlocking(t: TestContext, bodies: string[], tls?: https.Serve
     /** Ends the block, and returns what the worker has printed by the time it exits by itself. */
     return async () => {
       worker.stdin.end();
+      unblocked.resolve();
       assert.deepEqual(await exited, [0, null], `${await log}`);
       return { handled: `${await output}`.trim().split("\n"), log: `${await log}` };
     };

@@ -83,11 +83,12 @@ for (const mode of ["sync", "async"]) {
   });
 }
 
+function giveUpAtStop(message: Message): void {
+  stopWorker(message);
+  message.stopSignal.throwIfAborted();
+}
+
 test("the test helpers know stops", async () => {
-  const handler = (message: Message): void => {
-    stopWorker(message);
-    message.stopSignal.throwIfAborted();
-  };
-  const { action, delay } = await runHandler(handler, makeMessage({ last_attempt: true }), { backoff: [60] });
+  const { action, delay } = await runHandler(giveUpAtStop, makeMessage({ last_attempt: true }), { backoff: [60] });
   assert.deepEqual([action, delay], ["retry", 0]);
 });

@@ -94,3 +94,10 @@ test("a key's text is what was sent, and differs for different keys", () => {
   const texts = [[0x61, 0xff], [0x61, 0xfe]].map((bytes) => makeMessage({ key: Uint8Array.from(bytes) }).keyText);
   assert.deepEqual(texts, ["a\uDCFF", "a\uDCFE"]);
 });
+
+test("a message's data can be posted to a thread, or returned as a result", async () => {
+  const message = makeMessage({ body: "a" });
+  assert.deepEqual(Object.keys(structuredClone(message)), Object.keys(message));
+  const { result } = await runHandler((received) => received, message, { job_queue: true });
+  assert.equal(result?.body, JSON.stringify({ ...message }));
+});
