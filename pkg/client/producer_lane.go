@@ -29,8 +29,7 @@ type lane struct {
 	slot queue.Slot
 
 	// Only the goroutine of run uses these fields.
-	id       string // the producer id
-	sequence uint64
+	identity laneIdentity
 	encoder  *batch.Encoder
 	buffer   []byte          // buffer of the last encoded batch, if it can be reused
 	group    []*Future       // the messages of the request in flight
@@ -66,32 +65,23 @@ type lane struct {
 
 func newLane(p *Producer, slots queue.SlotRange) *lane {
 	l := &lane{
-		p: p, index: uint32(len(p.lanes)), slots: slots, slot: p.client.jitter.slot(slots), id: p.client.ids.ID(),
+		p: p, index: uint32(len(p.lanes)), slots: slots, slot: p.client.jitter.slot(slots),
 		encoder: batch.NewEncoder(batch.Options{Codec: p.options.Codec}), wake: make(chan struct{}, 1),
 	}
 	if p.options.ID != "" {
-		l.id = p.options.ID
-		_, l.slot = p.client.batchIdentity(p.topic, Guard{ProducerID: l.id})
+		_, l.slot = p.client.batchIdentity(p.topic, Guard{ProducerID: p.options.ID})
 	}
 	return l
 }
 
 // guard returns the guard for the lane's next request, which sends the part p of l.group.
-//
-// The first request uses an Idempotency-Key. A segment's head remembers a limited number of producers for several
-// minutes, and a program that sends one batch and exits should not occupy an entry. Later requests use sequence
-// numbers, which are cheaper.
 func (l *lane) guard(p part) Guard {
 	if l.p.options.ID != "" {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return p.guard(Guard{ProducerID: l.id, Sequence: l.p.options.Sent + l.done + 1})
+		return p.guard(Guard{ProducerID: l.p.options.ID, Sequence: l.p.options.Sent + l.done + 1})
 	}
-	l.sequence++
-	if l.sequence == 1 {
-		return Guard{IdempotencyKey: l.id}
-	}
-	return Guard{ProducerID: l.id, Sequence: l.sequence}
+	return l.identity.next(l.p.client.ids)
 }
 
 // add queues a message. It returns false if the lane is closed.
@@ -302,7 +292,6 @@ func (l *lane) finish() {
 	l.p.capacity.Release(l.cost)
 	n := uint64(len(l.group) - len(l.tickets))
 	clear(l.group)
-	clear(l.results)
 	l.group = l.group[:0]
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -317,8 +306,32 @@ func (l *lane) finish() {
 	}
 }
 
-// deliver sends l.group and resolves the future of each of its messages.
+// deliver sends l.group and resolves the future of each of its messages. Those that were refused because a copy of this process has
+// overtaken the lane's sequence are sent again, under a new ID.
 func (l *lane) deliver(ctx context.Context) {
+	all := l.group
+	defer func() { l.group = all }()
+	for resends := 0; len(l.group) > 0; resends++ {
+		l.sendGroup(ctx)
+		var refused []*Future
+		for i, f := range l.group {
+			err := l.results[i].Err
+			if err != nil && resends < maxResends && hasType[overtakenError](err) {
+				refused = append(refused, f)
+				continue
+			}
+			if err != nil {
+				l.p.fail(err)
+			}
+			f.resolve(l.results[i])
+		}
+		clear(l.results)
+		l.group = refused
+	}
+}
+
+// sendGroup sends l.group and sets l.results.
+func (l *lane) sendGroup(ctx context.Context) {
 	whole := wholeBatch(len(l.group))
 	l.results = slices.Grow(l.results[:0], whole.len())[:whole.len()]
 	switch {
@@ -330,12 +343,6 @@ func (l *lane) deliver(ctx context.Context) {
 		_ = sendInParts(whole, l.results, func(p part) error { return l.sendTimed(ctx, p) }) // the error is in the results
 	default:
 		_ = sendInParts(whole, l.results, func(p part) error { return l.sendPart(ctx, p) }) // the error is in the results
-	}
-	for i, f := range l.group {
-		if err := l.results[i].Err; err != nil {
-			l.p.fail(err)
-		}
-		f.resolve(l.results[i])
 	}
 }
 
@@ -517,6 +524,7 @@ func (l *lane) sendLarge(ctx context.Context, whole part) {
 		if !f.upload.ended {
 			uploads.Go(func() error {
 				l.p.uploadBody(ctx, f)
+				f.upload.ended = true // a resend must not read the body again
 				return nil
 			})
 		}
@@ -586,6 +594,7 @@ func (l *lane) sendGuarded(ctx context.Context, p part, attempt func(context.Con
 	guard.Fence, guard.Copies = l.p.options.Fence, l.group[0].isCopy
 	var results []Result // merged from all responses
 	responded := false   // whether the last attempt got results
+	unsure := false      // whether a response has left the outcome of a message open
 	maybeApplied, err := l.withRetries(ctx, func() error {
 		got, err := attempt(ctx, guard)
 		if err == nil && len(got) == 1 && len(results) > 1 {
@@ -597,6 +606,7 @@ func (l *lane) sendGuarded(ctx context.Context, p part, attempt func(context.Con
 		}
 		keepStored(results, got)
 		results = got
+		unsure = unsure || slices.ContainsFunc(got, func(r Result) bool { return r.Err != nil && ambiguous(r.Err) })
 		for i := range got {
 			if err := got[i].Err; err != nil && retryable(err, true) {
 				return err
@@ -604,23 +614,19 @@ func (l *lane) sendGuarded(ctx context.Context, p part, attempt func(context.Con
 		}
 		return nil
 	})
+	for i := range results {
+		results[i].Err = l.checkOvertaken(results[i].Err, maybeApplied || unsure)
+	}
 	if responded {
 		return results, nil // individual results may hold errors
 	}
 	if results == nil && isRefusedAsTooLarge(err) {
 		return nil, err // earlier attempts cannot have passed the proxy either
 	}
-	if queue.CodeOf(err) == queue.CodeSequenceOutOfOrder && l.p.options.ID == "" {
-		// The server has seen a later sequence for this producer id. Switch to a new id, so that later batches do not
-		// fail for the same reason.
-		l.id, l.sequence = l.p.client.ids.ID(), 0
-	}
-	if maybeApplied || ambiguous(err) {
-		// Even if the last attempt definitely failed, an earlier one may have stored the messages.
-		err = &clientError{&queue.Error{
-			Op: opProduce, Subject: l.p.topic, Kind: queue.KindOutcomeUnknown, Err: err,
-			Message: "gave up retrying; the messages may have been stored",
-		}}
+	if l.isOvertaken(err) {
+		err = l.checkOvertaken(err, maybeApplied || unsure)
+	} else if maybeApplied || ambiguous(err) {
+		err = l.outcomeUnknown(err)
 	}
 	if results == nil {
 		return nil, err
@@ -635,14 +641,24 @@ func (l *lane) sendGuarded(ctx context.Context, p part, attempt func(context.Con
 	return results, nil
 }
 
+// outcomeUnknown wraps the error of a last attempt. Even if that definitely failed, an earlier one may have stored the messages.
+func (l *lane) outcomeUnknown(err error) error {
+	return &clientError{&queue.Error{
+		Op: opProduce, Subject: l.p.topic, Kind: queue.KindOutcomeUnknown, Err: err,
+		Message: "gave up retrying; the messages may have been stored",
+	}}
+}
+
 // keepStored replaces the retryable errors in latest with the successes of an earlier attempt. The server needs a store
-// call to recognize a repeated message, so a retry can be throttled for a message that is already stored.
+// call to recognize a repeated message, so a retry can be throttled for a message that is already stored. It can also
+// be overtaken.
 func keepStored(earlier, latest []Result) {
 	if len(earlier) != len(latest) {
 		return
 	}
 	for i := range latest {
-		if err := latest[i].Err; err != nil && retryable(err, true) && earlier[i].Err == nil {
+		err := latest[i].Err
+		if err != nil && earlier[i].Err == nil && (retryable(err, true) || queue.CodeOf(err) == queue.CodeSequenceOutOfOrder) {
 			latest[i] = earlier[i]
 		}
 	}

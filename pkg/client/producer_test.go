@@ -352,28 +352,6 @@ func TestProducerReportsUnknownOutcome(t *testing.T) {
 	}
 }
 
-// If the server has seen a later sequence for a lane's id, the lane continues under a new id.
-func TestProducerChangesIDAfterSequenceOutOfOrder(t *testing.T) {
-	t.Parallel()
-	faketime.Test(t, func(t *testing.T) {
-		s := newFake(t)
-		p := newTestProducer(t, s, ProducerOptions{Lanes: 1})
-		if _, err := p.SendSync(t.Context(), Message{Body: []byte("under a key")}); err != nil {
-			t.Fatal(err)
-		}
-		s.producers[p.lanes[0].id] = producerState{sequence: 100}
-		if _, err := p.SendSync(t.Context(), Message{Body: []byte("a")}); queue.CodeOf(err) != queue.CodeSequenceOutOfOrder {
-			t.Errorf("first: %v", err)
-		}
-		if _, err := p.SendSync(t.Context(), Message{Body: []byte("b")}); err != nil {
-			t.Errorf("second: %v", err)
-		}
-		if err := p.Close(t.Context()); queue.CodeOf(err) != queue.CodeSequenceOutOfOrder {
-			t.Errorf("Close: got %v, want the message's error", err)
-		}
-	})
-}
-
 // Bodies over the limit are sent by reference, in the order of their key. A batch over the request limit is uploaded.
 func TestProducerSendsLargeDataByReference(t *testing.T) {
 	t.Parallel()
