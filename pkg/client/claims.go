@@ -244,19 +244,31 @@ type ReleaseOptions struct {
 }
 
 // Release returns messages to the subscription, to be delivered again. Results are as for Ack.
+//
+// In the reason and the stack trace, *** replaces the signatures of presigned URLs, the values of environment variables whose names
+// suggest a credential, and the passwords of URLs in any variable.
 func (c *Client) Release(ctx context.Context, topic, subscription string, receipts []Receipt, o ReleaseOptions) ([]error, error) {
-	req := wire.ReleaseRequest{Reason: truncateUTF8(o.Reason, wire.MaxReasonBytes), DeadLetter: o.DeadLetter}
+	req := o.request()
+	return c.settleTraced(ctx, topic, subscription, settlement{"release", receipts, func(texts []string) any {
+		req.Receipts = texts
+		return &req
+	}})
+}
+
+// request returns the options as they are sent, without receipts.
+func (o ReleaseOptions) request() wire.ReleaseRequest {
+	req := wire.ReleaseRequest{
+		Reason:     truncateUTF8(maskSecrets(o.Reason), wire.MaxReasonBytes),
+		StackTrace: queue.TruncateStackTrace(maskSecrets(o.StackTrace), queue.MaxStackTraceBytes),
+		DeadLetter: o.DeadLetter,
+	}
 	if o.HasDelay {
 		req.Delay = Seconds(o.Delay)
 	}
 	if o.Uncounted {
 		req.CountDelivery = Of(false)
 	}
-	req.StackTrace = queue.TruncateStackTrace(o.StackTrace, queue.MaxStackTraceBytes)
-	return c.settleTraced(ctx, topic, subscription, settlement{"release", receipts, func(texts []string) any {
-		req.Receipts = texts
-		return &req
-	}})
+	return req
 }
 
 // Extend sets the visibility timeout of claimed messages, counted from now. Results are as for Ack.

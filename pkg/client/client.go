@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,12 @@ import (
 
 // DefaultUserAgent is the default of Options.UserAgent.
 const DefaultUserAgent = "spillway-go/1"
+
+// The variables that configure a client without an endpoint.
+const (
+	envEndpoint = "SPILLWAY_ENDPOINT"
+	envToken    = "SPILLWAY_TOKEN" // #nosec G101 -- only a name
+)
 
 const (
 	dialTimeout = 5 * time.Second
@@ -43,7 +50,8 @@ const (
 type Options struct {
 	// HTTPClient sends the requests. The default has a connection pool for parallel HTTP/1.1 requests, and honours the
 	// usual proxy variables except for loopback addresses. If you set a Timeout, allow for long polls. Redirects are
-	// never followed. With HTTP/2, the parallel parts of a large body share one connection, which is usually slower.
+	// never followed. With HTTP/2, the parallel parts of a large body share one connection, which is usually slower. A
+	// connection on which a request times out is closed, which also fails its other requests.
 	HTTPClient *http.Client
 	// TLS configures the default HTTPClient, for example with your own certificate authorities.
 	TLS *tls.Config
@@ -88,6 +96,7 @@ type Client struct {
 	// blockedResults has each "topic/subscription" whose result topic was reported as unavailable.
 	blockedResults sync.Map
 	tempBodies     tempbody.Namer
+	crowding       tempbody.Crowding[MessageID]
 	userAgent      string
 	consumerName   string
 	retry          RetryPolicy
@@ -116,6 +125,8 @@ type Client struct {
 // prefix. New does not contact the server. The error is of KindInvalid, with Field "endpoint", "retry", "token", "signer",
 // "consumer_name" or "max_request_bytes".
 //
+// An empty endpoint means the variable SPILLWAY_ENDPOINT. Only then, and unless o has a Token or a Signer, the token is SPILLWAY_TOKEN.
+//
 // endpoint may be a comma-separated list of servers that share their storage. The client uses one of them, and moves to
 // the next when it gets no connection, no response in time, or status 502, 503 or 504. The usual rules decide whether
 // the failed request is retried there. Before its first request the client asks all servers for their deployment, and
@@ -123,6 +134,15 @@ type Client struct {
 // If the servers assign owners to segments, the client starts at a random one, and sends the requests for a topic with a
 // single owner to that owner, provided that it is in the list.
 func New(endpoint string, o Options) (*Client, error) {
+	if endpoint == "" {
+		endpoint = os.Getenv(envEndpoint)
+		if endpoint == "" {
+			return nil, queue.Invalid("endpoint", nil, "is empty, and %s is not set", envEndpoint)
+		}
+		if o.Token == "" && o.Signer == nil {
+			o.Token = os.Getenv(envToken)
+		}
+	}
 	addresses, err := parseEndpoints(endpoint)
 	if err != nil {
 		return nil, err

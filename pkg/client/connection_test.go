@@ -1,13 +1,16 @@
 package client_test
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // A server that exits after receiving a request may have applied it, even though it is unreachable afterwards.
@@ -69,5 +72,57 @@ func TestEndlessResponseIsReadUpToLimit(t *testing.T) {
 		}
 		c.Close()
 		server.Close()
+	}
+}
+
+func TestRequestThatTimesOutNeverReusesItsConnection(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct {
+		http2, byCaller bool
+	}{
+		"the default transport":     {},
+		"HTTP/2":                    {http2: true},
+		"HTTP/2, ended by a caller": {http2: true, byCaller: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			hung, last := make(chan *http.Request, 100), make(chan *http.Request, 100)
+			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/v1/topics/hangs" {
+					hung <- r
+					<-r.Context().Done()
+					return
+				}
+				last <- r
+				_, _ = io.WriteString(w, `{"name":"t"}`)
+			}))
+			server.EnableHTTP2 = true
+			server.StartTLS()
+			defer server.Close()
+			o := client.Options{Retry: client.RetryPolicy{Attempts: 1, AttemptTimeout: 300 * time.Millisecond}}
+			if row.http2 {
+				o.HTTPClient = server.Client()
+			} else {
+				o.TLS = server.Client().Transport.(*http.Transport).TLSClientConfig
+			}
+			limit := wait.Limit
+			if row.byCaller {
+				limit, o.Retry.AttemptTimeout = o.Retry.AttemptTimeout, limit
+			}
+			c := must(client.New(server.URL, o))(t)
+			defer c.Close()
+			wait.For(t, "a request that arrives and times out", func() bool {
+				ctx, cancel := context.WithTimeout(t.Context(), limit)
+				defer cancel()
+				_, _ = c.GetTopic(ctx, "hangs")
+				return len(hung) > 0
+			})
+			wait.NoError(t, "the next request", func() error {
+				_, err := c.GetTopic(t.Context(), "t")
+				return err
+			})
+			first, next := <-hung, <-last
+			wantSame(t, "HTTP/2 and reuse", []bool{first.ProtoMajor == 2, first.RemoteAddr == next.RemoteAddr}, []bool{row.http2, row.byCaller})
+		})
 	}
 }

@@ -78,7 +78,7 @@ type ConsumerOptions struct {
 	// HandlerTimeout limits one call of the handler. When it passes, the handler's context ends and the attempt fails with
 	// ErrHandlerTimeout, even if the handler returns nil later. RetryAfter, DeadLetter and Stop still apply, but Postpone does
 	// not. A handler that ignores its context keeps its message, its key and its share of Parallelism until it returns, and
-	// the messages that wait for it are released. Default: no limit.
+	// the messages that wait for it are released. After 5 s, the subscription's status reports it. Default: no limit.
 	HandlerTimeout time.Duration
 	// Middleware wraps the handler, outermost first. It sees a timeout or a panic of the handler as an error.
 	Middleware []Middleware
@@ -237,7 +237,10 @@ func (c *Consumer) installHooks(o ConsumerOptions) {
 func (c *Consumer) logRequestError(err error) {
 	if !hasType[*MessageError](err) || errors.Is(err, ErrHandlerAbandoned) || errors.Is(err, errDeadLetterRejected) ||
 		isUnstoredResult(err) {
-		c.client.logger.Warn("spillway: consumer error", "topic", c.topic, "subscription", c.subscription, "error", err)
+		c.client.logger.Warn("spillway: consumer error", "topic", c.topic, "subscription", c.subscription, "error", maskSecrets(err.Error()))
+	}
+	if folder, ok := errors.AsType[*TempFolderError](err); ok && !isUnstoredResult(err) {
+		c.client.logger.Warn("spillway: consumer error", "topic", c.topic, "subscription", c.subscription, "error", folder)
 	}
 	// A handler that returns DeadLetter knows the outcome already.
 	if failure, ok := errors.AsType[*MessageError](err); ok && failure.DeadLettered && !hasType[*DeadLetterError](err) {
@@ -254,7 +257,7 @@ func isUnstoredResult(err error) bool {
 
 // Run claims messages and passes them to handler until ctx ends. Then it shuts down gracefully: it stops claiming,
 // releases messages whose handlers have not started without counting the delivery, waits for running handlers, and settles
-// their messages. If the process is killed meanwhile, their deliveries do not count either.
+// their messages. If one fails or times out meanwhile, or the process is killed, its delivery does not count either; see Received.Stopping.
 // A long poll is ended with Client.EndPoll, or awaited if the server cannot end it.
 //
 // While the server is unavailable Run keeps retrying, even at startup. Once it has read the subscription, it also retries
@@ -262,8 +265,8 @@ func isUnstoredResult(err error) bool {
 //
 // Run returns nil if ctx, Limit or StopWhenEmpty ended it. Without StopWhenEmpty it returns ErrEndOfTopic once the
 // subscription has finished a sealed topic. Any other error means that claims cannot succeed (ErrSubscriptionNotFound,
-// ErrUnauthorized and similar), or comes from Stop, BeforeAck or OutageTimeout. Run may be called repeatedly and
-// concurrently.
+// ErrUnauthorized and similar), is a *TempFolderError, or comes from Stop, BeforeAck or OutageTimeout. Run may be called
+// repeatedly and concurrently.
 func (c *Consumer) Run(ctx context.Context, handler Handler) error {
 	if c.sources != nil {
 		return c.runSources(ctx, handler)

@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// excuseInterval is how often a stop looks for handlers that have timed out, and repeats an excuse that has failed.
+// excuseInterval is how often a stop repeats an excuse that has failed.
 const excuseInterval = 250 * time.Millisecond
 
 // excuseState is what the server knows of a claim.
@@ -54,41 +54,23 @@ func (r *consumerRun) announceStop(lifetime context.Context) {
 	}
 	r.background.Go(func() { r.leases.watch.flushAll(lifetime) })
 	for {
-		r.noteTimeouts()
-		toExcuse, toWithdraw := r.leases.excusesOfStop()
-		r.leases.sendExcuse(lifetime, toExcuse, excused)
-		r.leases.sendExcuse(lifetime, toWithdraw, notExcused)
+		r.leases.sendExcuse(lifetime, r.leases.unexcused(), excused)
 		if !sleepUntilDone(lifetime, excuseInterval) {
 			return
 		}
 	}
 }
 
-// noteTimeouts marks the messages of the handlers that have exceeded HandlerTimeout, unless DrainTimeout has canceled them first.
-func (r *consumerRun) noteTimeouts() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for i := range r.slots {
-		if s := &r.slots[i]; s.current != nil && s.deadline.hasPassed() && r.handlers.Err() == nil {
-			s.current.timedOut.Store(true)
-		}
-	}
-}
-
-// excusesOfStop returns the messages whose excuse a stop has to change. Those whose handlers have failed are about to be released.
-func (l *leases) excusesOfStop() (toExcuse, toWithdraw []*delivery) {
+// unexcused returns the messages that a stop has yet to excuse. Those whose handlers have failed are about to be released.
+func (l *leases) unexcused() (ds []*delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, d := range l.held {
-		switch timedOut := d.timedOut.Load(); {
-		case d.finished, d.failed:
-		case timedOut && d.excuse != notExcused:
-			toWithdraw = append(toWithdraw, d)
-		case !timedOut && d.excuse != excused:
-			toExcuse = append(toExcuse, d)
+		if !d.finished && !d.failed && d.excuse != excused && !d.result.timedOutBeforeStop() {
+			ds = append(ds, d)
 		}
 	}
-	return toExcuse, toWithdraw
+	return ds
 }
 
 // sendExcuse reports whether the server has the wanted state for all messages that it still holds. It leaves lost claims to the next
@@ -96,7 +78,7 @@ func (l *leases) excusesOfStop() (toExcuse, toWithdraw []*delivery) {
 func (l *leases) sendExcuse(ctx context.Context, ds []*delivery, want excuseState) (stored bool) {
 	stored = true
 	for chunk := range slices.Chunk(ds, queue.MaxReceipts) {
-		attemptCtx, cancel := context.WithTimeout(ctx, min(max(l.visibility/4, minSettleTimeout), settleGrace/2))
+		attemptCtx, cancel := withAttemptTimeout(ctx, min(max(l.visibility/4, minSettleTimeout), settleGrace/2))
 		results, err := l.c.client.setExcuse(attemptCtx, l.c.topic, l.c.subscription, receiptsOf(chunk), l.visibility, want)
 		cancel()
 		l.mu.Lock()

@@ -41,7 +41,7 @@ func TestStopExcusesRunningJobs(t *testing.T) {
 		},
 		"it times out during the stop": {
 			options: ConsumerOptions{HandlerTimeout: 2 * time.Minute},
-			soon:    "[false]", later: "[false true]", took: 59 * time.Minute, deadLetters: true,
+			soon:    "[false]", later: "[false]", took: 59 * time.Minute,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

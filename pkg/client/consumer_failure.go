@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"reflect"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/secrets"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -61,7 +63,8 @@ func releaseOptionsFor(err error) ReleaseOptions {
 }
 
 // DeadLetters reports whether err, as the result of the message's handler or the error that OnResult receives, moves the message to
-// the dead-letter topic: it is from DeadLetter, or it is a failure that counts and this is the last attempt.
+// the dead-letter topic: it is from DeadLetter, or it is a failure that counts and this is the last attempt. A stop that begins within
+// 100 ms of a failure still excuses it, which OnResult and OnError wait for.
 func (m *Received) DeadLetters(err error) bool {
 	switch {
 	case err == nil || m.Cancelled():
@@ -73,7 +76,7 @@ func (m *Received) DeadLetters(err error) bool {
 	case IsPostponed(err), hasType[*StopError](err):
 		return false
 	}
-	return hasType[*DeadLetterError](err) || m.LastAttempt && !m.interrupted && !isTransientStoreError(err)
+	return hasType[*DeadLetterError](err) || m.LastAttempt && isOwnFailure(err) && !m.result.excusedByStop()
 }
 
 // failureKind describes a handler's error for a log, without its text, which may quote a message.
@@ -92,10 +95,13 @@ func failureReason(err error) string {
 	return fmt.Sprint(err)
 }
 
+// maskSecrets removes credentials from the text of a failure. It must come before any truncation.
+func maskSecrets(text string) string { return secrets.Mask(os.Environ(), text) }
+
 // failureStackTrace returns the stack of a panic, or the trace that the handler has added to err.
 func failureStackTrace(err error) string {
 	if p, ok := errors.AsType[*PanicError](err); ok {
-		return fmt.Sprintf("panic: %.500s\n\n%s", fmt.Sprint(p.Value), handlerFrames(p.Stack))
+		return fmt.Sprintf("panic: %.500s\n\n%s", maskSecrets(fmt.Sprint(p.Value)), handlerFrames(p.Stack))
 	}
 	return queue.StackTraceOf(err)
 }

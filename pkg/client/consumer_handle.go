@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -20,7 +21,7 @@ const reasonKeyFailed = "an earlier message with the same key failed"
 func (r *consumerRun) work(s *slot) {
 	defer s.exit()
 	// With a parent of its own, a slot does not contend with the others for the lock of r.handlers.
-	parent, cancel := context.WithCancel(context.WithValue(withDeadlineOf(r.handlers, &s.deadline), slotKey{}, s))
+	parent, cancel := context.WithCancel(context.WithValue(r.handlers, slotKey{}, s))
 	defer cancel()
 	for d := r.dequeue(s); d != nil; d = r.dequeue(s) {
 		if r.skipExpired(d) {
@@ -34,8 +35,13 @@ func (r *consumerRun) work(s *slot) {
 			r.vacate(s, false)
 			continue
 		}
-		ctx, claimed := r.leases.start(parent, d, s.started) // only this goroutine writes s.started
-		if !claimed {
+		ctx, earlier := r.leases.start(parent, d, s.started) // only this goroutine writes s.started
+		if earlier != nil {
+			r.skipRerun(s, d, earlier)
+			r.vacate(s, false)
+			continue
+		}
+		if ctx == nil {
 			r.explainLoss(d)
 			r.options.OnError(&MessageError{ID: d.message.ID, Err: ErrClaimLost, DeadLettered: d.message.LastAttempt})
 			r.releaseFollowers(s, reasonKeyFailed)
@@ -55,8 +61,7 @@ func (r *consumerRun) work(s *slot) {
 		case IsPostponed(err):
 			r.postpone(s, d, err)
 		case err != nil:
-			r.releaseFailed(d, err)
-			r.releaseFollowers(s, reasonKeyFailed)
+			r.releaseFailed(s, d, err)
 		case d.message.Result() != nil && !r.options.NoAck:
 			r.ackWithResult(s, d, d.message.Result())
 		default:
@@ -74,23 +79,38 @@ func (r *consumerRun) releaseFollowers(s *slot, note string) {
 	r.giveBack(note, chain)
 }
 
-// releaseFailed reports and releases a message whose handler returned err.
-func (r *consumerRun) releaseFailed(d *delivery, err error) {
-	if stop := (*StopError)(nil); errors.As(err, &stop) {
+// releaseFailed reports and releases a message whose handler returned err, and the messages of its key that wait in the slot.
+func (r *consumerRun) releaseFailed(s *slot, d *delivery, err error) {
+	d.result.noteFailure()
+	d.interrupted = r.handlers.Err() != nil
+	if folder, ok := errors.AsType[*TempFolderError](err); ok && folder.Verdict == tempbody.Unusable && !hasType[*StopError](err) {
+		r.fail(folder)
+	}
+	switch stop, isStop := errors.AsType[*StopError](err); {
+	case isStop:
 		r.fail(stop.Err)
 		r.release(d, releaseWithoutFailure(d, stop.Error()))
+	case d.message.dependsOnStop(err) && r.ctx.Err() == nil:
+		r.deferFailure(s, d, err)
 		return
+	default:
+		r.release(d, r.recordFailure(d, err))
 	}
-	d.message.interrupted = r.handlers.Err() != nil && !d.timedOut.Load() && !errors.Is(err, ErrHandlerTimeout)
-	r.release(d, r.recordFailure(d, err))
+	r.releaseFollowers(s, reasonKeyFailed)
 }
 
 // recordFailure reports the failure of a message, and returns the options for its release.
 func (r *consumerRun) recordFailure(d *delivery, err error) ReleaseOptions {
-	o := releaseAfterFailure(err, !r.options.NoStackTraces, d.message.interrupted)
-	if !o.Uncounted {
+	d.result.noteFailure()
+	o := r.client.releaseAfterFailure(d.message, err, !r.options.NoStackTraces, d.interrupted)
+	switch {
+	case !o.Uncounted:
 		r.applyDefaultBackoff(d, &o)
 		r.markFailed(d)
+	case tempbody.BlamesFolder(err):
+		d.retryAfter = min(o.Delay, tempbody.RetryDelay)
+	case !d.interrupted:
+		o.HasDelay = true // another worker can take it at once, unless the handler has asked for a delay
 	}
 	r.reportFailure(d, err)
 	return o
@@ -98,25 +118,35 @@ func (r *consumerRun) recordFailure(d *delivery, err error) ReleaseOptions {
 
 // releaseAfterFailure returns the options for releasing a message whose handler returned err, before the default backoff.
 // interrupted means that a shutdown has canceled the handler.
-func releaseAfterFailure(err error, stackTrace, interrupted bool) ReleaseOptions {
+func (c *Client) releaseAfterFailure(m *Received, err error, stackTrace, interrupted bool) ReleaseOptions {
 	o := releaseOptionsFor(err)
 	if stackTrace {
 		o.StackTrace = failureStackTrace(err)
 	}
-	if isTransientStoreError(err) {
-		// A store failed, not the message, so this delivery must not count towards dead-lettering.
-		o.Uncounted = true
-		if !o.HasDelay {
-			o.Delay, o.HasDelay = fetchRetry, true
-		}
+	var delay time.Duration
+	switch {
+	case o.DeadLetter:
+		return o
+	case tempbody.BlamesFolder(err):
+		o.Uncounted, delay = true, c.jitter.half(tempbody.RetryDelay) // bodies that do not fit together must not return together
+	case isTransientStoreError(err):
+		o.Uncounted, delay = true, fetchRetry
 	}
-	if interrupted {
+	if delay > 0 && !o.HasDelay {
+		o.Delay, o.HasDelay = delay, true
+	}
+	if m.result.excusedByStop() {
 		o.Uncounted = true
-		if !o.DeadLetter {
+		if interrupted {
 			o.Reason = queue.ReasonInterrupted
 		}
 	}
 	return o
+}
+
+// isOwnFailure reports whether a handler's error counts against its message, unless a stop excuses it.
+func isOwnFailure(err error) bool {
+	return !IsPostponed(err) && !hasType[*StopError](err) && !isTransientStoreError(err) && !tempbody.BlamesFolder(err)
 }
 
 // releaseWithoutFailure returns the options for releasing a message that is not at fault. The note becomes the reason
@@ -175,7 +205,10 @@ func (c *Client) callHandler(ctx context.Context, handler Handler, m *Received, 
 		}
 	}
 	defer c.removeFileOf(m)
-	if err := handler(withHandledTrace(ctx, m), m); err != nil || m.Cancelled() {
+	c.crowding.Begin()
+	err := handler(withHandledTrace(ctx, m), m)
+	c.crowding.End(m.ID, err)
+	if err != nil || m.Cancelled() {
 		return err
 	}
 	if m.Result() != nil {

@@ -84,6 +84,15 @@ func (s *fakeServer) extendJobs(w http.ResponseWriter, in *wire.ExtendRequest) {
 	writeFake(w, 200, response)
 }
 
+// storeLastProgress stores the progress in the body of an ack.
+func (s *fakeServer) storeLastProgress(body []byte) {
+	var in wire.ReceiptsRequest
+	_ = json.Unmarshal(body, &in) // the ack reports that
+	for _, p := range in.Progress {
+		s.each(p.Receipt, func(o queue.Offset, _ *fakeClaim) { s.jobs.progress[o] = string(p.Value) })
+	}
+}
+
 func wantRequests(t *testing.T, s *fakeServer, want ...string) {
 	t.Helper()
 	if !slices.Equal(s.jobs.requests, want) {
@@ -235,7 +244,7 @@ func TestProgressHasABoundedRate(t *testing.T) {
 					return err
 				}).finish()
 				wantRequests(t, s, row.want...)
-				if last, _, _ := strings.Cut(row.want[3], "s"); s.jobs.progress[2] != last {
+				if last := fmt.Sprint(int(row.takes.Seconds())); s.jobs.progress[2] != last {
 					t.Errorf("got the progress %v, want %s", s.jobs.progress, last)
 				}
 			})
@@ -262,14 +271,14 @@ func TestProgressRidesOnAnExtension(t *testing.T) {
 	})
 }
 
-func TestUnsentProgressIsFlushedUnlessTheJobHasSucceeded(t *testing.T) {
+func TestUnsentProgressIsStoredWithAnyOutcome(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		result error
 		stop   bool
 		want   string
 	}{
-		"ack":          {want: "1"},
+		"ack":          {want: "2"},
 		"failure":      {result: errLost, want: "2"},
 		"postponement": {result: Postpone(time.Hour), want: "2"},
 		"stop":         {stop: true, want: "2"},
@@ -295,6 +304,30 @@ func TestUnsentProgressIsFlushedUnlessTheJobHasSucceeded(t *testing.T) {
 				r.finish()
 				if got := s.jobs.progress[0]; got != row.want {
 					t.Errorf("got the progress %s, want %s; requests: %q", got, row.want, s.jobs.requests)
+				}
+			})
+		})
+	}
+}
+
+func TestLastProgressTravelsWithTheAck(t *testing.T) {
+	t.Parallel()
+	for name, result := range map[string]any{"without a result": nil, "with a result": "done"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			faketime.Test(t, func(t *testing.T) {
+				s := newJobFake(t, serverFeatures, 1)
+				s.faults = func(verb string, _ int) fault {
+					return map[string]fault{"extend": {delay: 500 * time.Millisecond}}[verb]
+				}
+				consume(t, s, ConsumerOptions{Limit: 1}, Returning(func(_ context.Context, m *Received) (any, error) {
+					first := m.Progress(10)
+					time.Sleep(time.Millisecond)
+					return result, errors.Join(first, m.Progress("<100>"))
+				})).finish()
+				wantRequests(t, s, "500ms progress 1") // the ack has waited for the older value
+				if s.jobs.progress[0] != `"<100>"` || s.count("ack") != 1 || !s.done[0] {
+					t.Errorf("got the progress %v after %d acks", s.jobs.progress, s.count("ack"))
 				}
 			})
 		})
@@ -452,22 +485,13 @@ func TestJobsOfASynchronousTrigger(t *testing.T) {
 		}), o)
 		response, err := h.Invoke(t.Context(), event)
 		const want = `{"batchItemFailures":[{"itemIdentifier":"2"}],` +
-			`"spillwayResults":[{"itemIdentifier":"3","bodyBase64":"Nw==","headers":{"content-type":"application/json"}}]}`
-		if err != nil || string(response) != want || s.jobs.progress[2] != "2" || failures.Load() != 1 {
+			`"spillwayResults":[{"itemIdentifier":"3","bodyBase64":"Nw==","headers":{"content-type":"application/json"}}],` +
+			`"spillwayReleases":[{"itemIdentifier":"2","reason":"connection reset"}],"spillwayProgress":[{"itemIdentifier":"2","value":2}]}`
+		if err != nil || string(response) != want || s.jobs.progress[2] != "1" || failures.Load() != 1 {
 			t.Errorf("got %s and %v, with the progress %v and %d failures", response, err, s.jobs.progress, failures.Load())
 		}
 		time.Sleep(time.Minute)
-		wantRequests(t, s, "1s check 4", "1s progress 1", "1s progress 1")
-
-		h, _ = NewLambdaHandler(nil, func(_ context.Context, m *Received) error {
-			if err := m.Progress(1); !errors.Is(err, ErrNoClient) {
-				t.Errorf("without a client: got %v", err)
-			}
-			return nil
-		}, o)
-		if _, err := h.Invoke(t.Context(), event); err != nil {
-			t.Error(err)
-		}
+		wantRequests(t, s, "1s check 4", "1s progress 1")
 	})
 }
 

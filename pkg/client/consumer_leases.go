@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -23,8 +22,10 @@ type delivery struct {
 	// retryAfter is the default backoff with which the message is released, if the run expects to get it again.
 	retryAfter time.Duration
 	result     resultHolder
-	// timedOut means that the handler has exceeded HandlerTimeout before DrainTimeout canceled it.
-	timedOut atomic.Bool
+	// interrupted means that DrainTimeout had canceled the handler when it failed.
+	interrupted bool
+	// reportedOverdue belongs to overdueLoop.
+	reportedOverdue bool
 	// Guarded by leases.mu:
 	until     time.Time               // earliest local time at which the claim can end
 	finished  bool                    // settled or lost
@@ -50,6 +51,7 @@ type leases struct {
 	health     *runHealth
 	visibility time.Duration
 	watch      *jobWatch
+	stopSignal *stopSignal
 
 	mu        sync.Mutex  // guards the fields below, and the marked fields of each delivery
 	held      []*delivery // all unfinished deliveries, and finished ones that have not been pruned yet
@@ -58,6 +60,8 @@ type leases struct {
 	requeues  int         // number of events that may have made a message claimable again
 	lastRetry time.Time   // when the last message that waits for the default backoff becomes claimable
 	failedAt  time.Time   // when an extension last failed
+	// running has the deliveries whose handlers are running, even if their claims are lost.
+	running map[MessageID]*delivery
 }
 
 // hasUnsettled reports whether any message that is not parked remains to be settled.
@@ -124,7 +128,7 @@ func (l *leases) renewAfterLongPoll(ctx context.Context, messages []*Received, b
 	if now.Sub(began) <= l.visibility/2 {
 		return began
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.visibility/4)
+	ctx, cancel := withAttemptTimeout(ctx, l.visibility/4)
 	defer cancel()
 	for chunk := range slices.Chunk(messages, queue.MaxReceipts) {
 		receipts := make([]Receipt, len(chunk))
@@ -145,6 +149,7 @@ func (l *leases) add(messages []*Received, began time.Time) []*delivery {
 	out := make([]*delivery, len(messages))
 	for i, m := range messages {
 		out[i] = &delivery{message: m, bytes: int64(len(m.Body)), expires: expiryOfClaimed(m, l.visibility), until: began.Add(l.visibility)}
+		out[i].result.stop = l.stopSignal
 		if m.InJobQueue() {
 			out[i].result.job = l.watch.add(m)
 		}
@@ -165,19 +170,23 @@ func (l *leases) prune() {
 	}
 }
 
-// start returns the context for the message's handler, or false if the claim is already lost.
-func (l *leases) start(parent context.Context, d *delivery, now time.Time) (context.Context, bool) {
+// start returns the context for the message's handler, or nil if the claim is already lost or the handler of an earlier delivery still runs.
+func (l *leases) start(parent context.Context, d *delivery, now time.Time) (_ context.Context, earlier *delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !now.Before(d.until) {
 		l.expire(d)
 	}
 	if d.lost {
-		return nil, false
+		return nil, nil
+	}
+	if earlier := l.running[d.message.ID]; earlier != nil {
+		return nil, earlier
 	}
 	ctx, cancel := context.WithCancelCause(parent)
 	d.cancel = cancel
-	return ctx, true
+	l.running[d.message.ID] = d
+	return ctx, nil
 }
 
 // stop cancels the context of a handler that has returned err, and reports whether the claim was lost or the handler was abandoned.
@@ -187,6 +196,7 @@ func (l *leases) stop(d *delivery, err error) (lost, abandoned bool) {
 	d.succeeded, d.failed = err == nil, err != nil
 	d.cancel(context.Canceled)
 	d.cancel = nil
+	delete(l.running, d.message.ID)
 	return d.lost, d.abandoned
 }
 
@@ -337,7 +347,7 @@ func (l *leases) due() (due []*delivery) {
 // extend extends the claims of the given messages. Those that fail are retried at the next tick.
 func (l *leases) extend(ctx context.Context, due []*delivery) {
 	until := time.Now().Add(l.visibility)
-	attemptCtx, cancel := context.WithTimeout(ctx, l.extendTimeout(due))
+	attemptCtx, cancel := withAttemptTimeout(ctx, l.extendTimeout(due))
 	defer cancel()
 	results, err := l.sendExtension(attemptCtx, due)
 	if ctx.Err() != nil {

@@ -61,18 +61,35 @@ func recoverPanics(next Handler) Handler {
 }
 
 // handlerDeadline shows when a running handler exceeds HandlerTimeout.
-type handlerDeadline struct{ at atomic.Pointer[time.Time] }
-
-type deadlineKey struct{}
-
-// withDeadlineOf returns a context whose handlers publish their deadline in d.
-func withDeadlineOf(ctx context.Context, d *handlerDeadline) context.Context {
-	return context.WithValue(ctx, deadlineKey{}, d)
+type handlerDeadline struct {
+	// at is set while the handler runs. missed is the deadline of its last call, if that has returned after it.
+	at, missed atomic.Pointer[time.Time]
 }
 
+func (d *handlerDeadline) begin(at time.Time) {
+	d.missed.Store(nil)
+	d.at.Store(&at)
+}
+
+func (d *handlerDeadline) end() {
+	if d.hasPassed() {
+		d.missed.Store(d.at.Load())
+	}
+	d.at.Store(nil)
+}
+
+// exceededAt returns when the handler has timed out, or nil.
+func (d *handlerDeadline) exceededAt() *time.Time {
+	if at := d.at.Load(); at != nil && !time.Now().Before(*at) {
+		return at
+	}
+	return d.missed.Load()
+}
+
+// hasPassed reports whether the handler has timed out, and is still running.
 func (d *handlerDeadline) hasPassed() bool {
 	at := d.at.Load()
-	return at != nil && time.Now().After(*at)
+	return at != nil && !time.Now().Before(*at)
 }
 
 // withTimeout cancels next after the timeout. It still waits for next to return, because the following message with the
@@ -80,12 +97,12 @@ func (d *handlerDeadline) hasPassed() bool {
 func withTimeout(next Handler, timeout time.Duration) Handler {
 	timedOut := fmt.Errorf("%w after %v", ErrHandlerTimeout, timeout)
 	return func(ctx context.Context, m *Received) error {
-		ctx, cancel := context.WithTimeoutCause(ctx, timeout, timedOut)
-		defer cancel()
 		deadline := time.Now().Add(timeout)
-		if d, ok := ctx.Value(deadlineKey{}).(*handlerDeadline); ok {
-			d.at.Store(&deadline)
-			defer d.at.Store(nil)
+		ctx, cancel := context.WithDeadlineCause(ctx, deadline, timedOut)
+		defer cancel()
+		if m.result != nil { // middleware may pass on a message of its own
+			m.result.deadline.begin(deadline)
+			defer m.result.deadline.end()
 		}
 		err := next(ctx, m)
 		cause := context.Cause(ctx)

@@ -38,6 +38,13 @@ func (a *piggybackAcks) lock() {
 
 // acknowledge queues the ack of a message that was handled successfully.
 func (r *consumerRun) acknowledge(d *delivery) {
+	if d.result.job.hasUnsent() { // a claim cannot carry progress
+		r.mu.Lock()
+		isUrgent := r.isLastToSettle()
+		r.mu.Unlock()
+		r.queueSettle(settleItem{d: d, ack: true, urgent: isUrgent})
+		return
+	}
 	if r.options.NoAck || !r.piggyback(d) {
 		r.queueSettle(settleItem{d: d, ack: true})
 		return

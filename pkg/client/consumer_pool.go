@@ -21,8 +21,10 @@ const maxReservation = time.Second
 type slotPool struct {
 	members []*poolMember
 	size    int
-	stop    context.CancelFunc // shuts down all sources
-	ackGate ackGate
+	// stop and finish shut down all sources. finish is for a consumer that has done its work, and does not raise stopSignal.
+	stop, finish context.CancelFunc
+	stopSignal   *stopSignal
+	ackGate      ackGate
 
 	mu        sync.Mutex // is the consumerRun.mu of all sources; also guards the fields below and the members
 	busy      int
@@ -55,9 +57,13 @@ type poolMember struct {
 	lastStart time.Time
 }
 
-func newSlotPool(sources []*Consumer, stop context.CancelFunc) *slotPool {
+// newSlotPool also returns the context of the sources. The caller must call stop.
+func newSlotPool(ctx context.Context, sources []*Consumer) (*slotPool, context.Context) {
 	o := sources[0].options
-	p := &slotPool{size: o.Parallelism, remaining: cmp.Or(o.Limit, math.MaxInt64), stop: stop}
+	p := &slotPool{size: o.Parallelism, remaining: cmp.Or(o.Limit, math.MaxInt64)}
+	ctx, p.stop = context.WithCancel(ctx)
+	p.stopSignal = newStopSignal(ctx)
+	ctx, p.finish = context.WithCancel(ctx)
 	for _, source := range sources {
 		m := &poolMember{pool: p, backlog: true} // otherwise the first response would win, whatever its priority
 		m.maxSlots = min(cmp.Or(source.maxParallelism, p.size), p.size)
@@ -69,7 +75,7 @@ func newSlotPool(sources []*Consumer, stop context.CancelFunc) *slotPool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.dispatch()
-	return p
+	return p, ctx
 }
 
 // next returns the source whose turn it is, or nil if no handler can start.
@@ -116,6 +122,7 @@ func (m *poolMember) attach(r *consumerRun) {
 	defer m.pool.mu.Unlock()
 	r.member, r.mu, r.readyChanged.L, r.ackGate = m, &m.pool.mu, &m.pool.mu, &m.pool.ackGate
 	m.run, r.sizer.slots = r, m.maxSlots
+	r.leases.stopSignal = m.pool.stopSignal
 }
 
 // freeSlots returns how many of the pool's free slots the source may take.
@@ -174,7 +181,7 @@ func (m *poolMember) markEmpty() {
 	m.empty = true
 	m.setBacklog(false)
 	if !slices.ContainsFunc(m.pool.members, func(other *poolMember) bool { return !other.empty }) {
-		m.pool.stop()
+		m.pool.finish()
 	}
 }
 
@@ -205,7 +212,7 @@ func (m *poolMember) release(s *slot, handled bool, now time.Time) {
 		p.remaining++
 	}
 	if p.remaining == 0 && p.busy == 0 {
-		p.stop()
+		p.finish()
 	}
 	p.dispatch()
 }

@@ -100,9 +100,8 @@ func validateSources(sources []Source) error {
 
 // runSources implements Run for a priority consumer. Each source has a consumerRun of its own, and they share a slotPool.
 func (c *Consumer) runSources(ctx context.Context, handler Handler) error {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	pool := newSlotPool(c.sources, stop)
+	pool, ctx := newSlotPool(ctx, c.sources)
+	defer pool.stop()
 	type result struct {
 		source *Consumer
 		health *runHealth
@@ -125,7 +124,7 @@ func (c *Consumer) runSources(ctx context.Context, handler Handler) error {
 			finished++
 		} else if r.err != nil && failure == nil {
 			failure = &SourceError{Topic: r.source.topic, Subscription: r.source.subscription, Err: r.err}
-			stop()
+			pool.stop()
 		}
 		c.runs.remove(r.health, failure)
 	}

@@ -9,8 +9,7 @@ import (
 // slot is the state of one of the Parallelism goroutines that call the handler.
 type slot struct {
 	// exit tells the run not to wait for the goroutine any longer. It may be called repeatedly.
-	exit     func()
-	deadline handlerDeadline
+	exit func()
 	// completed is the message whose handler has just returned nil without reading its cancellation, or nil.
 	completed atomic.Pointer[Received]
 
@@ -166,7 +165,7 @@ func (r *consumerRun) overdue(s *slot) bool {
 	if s.current == nil {
 		return false
 	}
-	return s.deadline.hasPassed() || r.leases.isLost(s.current)
+	return s.current.result.deadline.hasPassed() || r.leases.isLost(s.current)
 }
 
 // stalled reports whether all slots are overdue. The caller holds r.mu.

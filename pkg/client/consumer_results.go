@@ -152,11 +152,11 @@ func (r *consumerRun) attemptResults(ctx context.Context, items []resultItem) (b
 		byReceipt[item.d.message.Receipt] = item
 	}
 	send := func(ctx context.Context, receipts []Receipt) ([]error, error) {
-		acks := make([]ResultAck, len(receipts))
+		acks, progress := make([]pendingAck, len(receipts)), lastProgress(ctx, watchedJobs(ds)...)
 		for i, receipt := range receipts {
-			acks[i] = ResultAck{receipt, *byReceipt[receipt].result}
+			acks[i] = pendingAck{receipt, byReceipt[receipt].result, progress[receipt]}
 		}
-		errs, err := r.client.AckWithResults(ctx, r.topic, r.subscription, acks)
+		errs, err := r.client.ackEach(ctx, r.topic, r.subscription, acks)
 		if resultTopicUnavailable(err) {
 			errs, err = slices.Repeat([]error{err}, len(acks)), nil
 		}

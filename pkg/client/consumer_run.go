@@ -34,6 +34,7 @@ type consumerRun struct {
 	// toSettle holds the pending acks and releases. Senders block when the server cannot keep up.
 	toSettle        chan settleItem
 	toAckWithResult chan resultItem
+	failures        chan pendingFailure
 	piggybacked     piggybackAcks
 	tryOnce         tryOnceState
 	endOfTopic      bool // whether Run returns ErrEndOfTopic; set by claimLoop
@@ -104,7 +105,7 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 		Consumer: c, handler: c.wrapHandler(handler), health: health, mu: new(sync.Mutex), ackGate: new(ackGate),
 		slots: make([]slot, c.options.Parallelism), sizer: newClaimSizer(c.options.Parallelism, visibility),
 		ordered: s.Config.Ordering != nil && *s.Config.Ordering == OrderingKey, remaining: c.options.Limit,
-		leases: &leases{c: c, health: health, visibility: visibility}, began: time.Now(), changed: make(chan struct{}, 1),
+		leases: &leases{c: c, health: health, visibility: visibility, running: make(map[MessageID]*delivery)}, began: time.Now(), changed: make(chan struct{}, 1),
 		useDefaultBackoff: !c.options.NoDefaultBackoff && (s.Config.Backoff == nil || len(*s.Config.Backoff) == 0),
 		transactionalAcks: isSet(s.Config.ResultTopic) || isSet(s.Config.CompletionTopic),
 		backoffJitter:     s.Config.BackoffJitter,
@@ -117,7 +118,9 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 	r.readyChanged.L = r.mu
 	r.toSettle = make(chan settleItem, c.options.Parallelism+c.options.Prefetch+maxSettle)
 	r.toAckWithResult = make(chan resultItem, maxSettle)
+	r.failures = make(chan pendingFailure, cap(r.toSettle))
 	r.ctx, r.stop = context.WithCancel(ctx)
+	r.leases.stopSignal = newStopSignal(r.ctx)
 	r.shutdownOverdue = make(chan struct{})
 	// Running handlers must outlive ctx, so that they can finish.
 	r.handlers, r.cancelHandlers = context.WithCancel(context.WithoutCancel(ctx))
@@ -130,8 +133,10 @@ func (r *consumerRun) run() error {
 	defer end()
 	r.abandon = end
 	defer r.client.isolator.register(r)()
-	var workers sync.WaitGroup
+	var workers, failures sync.WaitGroup
+	failures.Go(r.failureLoop)
 	r.background.Go(func() { r.leases.run(lifetime) })
+	r.background.Go(func() { r.leases.overdueLoop(lifetime) })
 	settled := make(chan struct{})
 	go func() {
 		defer close(settled)
@@ -154,6 +159,8 @@ func (r *consumerRun) run() error {
 	stopClaiming()
 	r.giveBack("", r.closeQueue()...) // after the last claim, which would otherwise get these messages again
 	workers.Wait()
+	close(r.failures)
+	failures.Wait()
 	r.stopPiggybacking()
 	r.releaseParked(0)
 	r.cancelHandlers()

@@ -154,7 +154,15 @@ func (r *consumerRun) ack(ctx context.Context, ds []*delivery) {
 		if r.options.NoAck {
 			return make([]error, len(receipts)), nil
 		}
-		return r.client.Ack(ctx, r.topic, r.subscription, receipts)
+		progress := lastProgress(ctx, watchedJobs(ds)...)
+		if len(progress) == 0 {
+			return r.client.Ack(ctx, r.topic, r.subscription, receipts)
+		}
+		acks := make([]pendingAck, len(receipts))
+		for i, receipt := range receipts {
+			acks[i] = pendingAck{receipt: receipt, progress: progress[receipt]}
+		}
+		return r.client.ackEach(ctx, r.topic, r.subscription, acks)
 	}
 	r.settleAcks(ctx, ds, send, r.finishAck)
 }
@@ -230,7 +238,7 @@ func (r *consumerRun) settle(
 	}
 	_, err := r.client.retryIf(ctx, 0, retry, func() error {
 		// A request that hangs must leave time for another.
-		attemptCtx, cancel := context.WithTimeout(ctx, max(limit/4, minSettleTimeout))
+		attemptCtx, cancel := withAttemptTimeout(ctx, max(limit/4, minSettleTimeout))
 		defer cancel()
 		results, err := send(attemptCtx, receiptsOf(ds))
 		r.health.recordRequest(err)

@@ -79,7 +79,6 @@ func (r *consumerRun) enforceShutdownTimeouts(lifetime context.Context) {
 	if !sleepUntilDone(lifetime, r.options.DrainTimeout) {
 		return
 	}
-	r.noteTimeouts()
 	r.cancelHandlers()
 	if !sleepUntilDone(lifetime, cancelGrace) {
 		return
@@ -104,7 +103,7 @@ func (r *consumerRun) abandonHandlers() {
 		}
 		if running := r.leases.abandon(d); running {
 			err := ErrHandlerAbandoned
-			if d.timedOut.Load() {
+			if d.result.timedOutBeforeStop() {
 				err = fmt.Errorf("%w: %w", err, ErrHandlerTimeout)
 			}
 			r.reportFailure(d, err)

@@ -96,6 +96,7 @@ type fakeServer struct {
 	maxSeen             int
 	extended            int
 	countsExpiry        []bool // the count_delivery of each extension that has one
+	overdue             []int  // the number of receipts of each extension with overdue
 	corrupt             map[queue.Offset]bool
 	runAlone            map[queue.Offset]bool // the messages that are delivered with LastAttempt and RunAlone
 	// rejectReceipts fails every second receipt with a retryable error. receipts counts them.
@@ -261,6 +262,7 @@ func (s *fakeServer) serve(w http.ResponseWriter, r *http.Request, verb string, 
 	case "references":
 		s.references(w, body, r.Header.Get(wire.HeaderIdempotencyKey))
 	case "ack":
+		s.storeLastProgress(body)
 		if served := s.ackWithResults(w, body); !served {
 			s.settle(w, body, true)
 		}
@@ -684,6 +686,9 @@ func (s *fakeServer) extend(w http.ResponseWriter, body []byte) {
 		return
 	}
 	s.extended++
+	if in.Overdue {
+		s.overdue = append(s.overdue, len(in.Receipts))
+	}
 	if in.CountDelivery != nil {
 		s.countsExpiry = append(s.countsExpiry, *in.CountDelivery)
 	}

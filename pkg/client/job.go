@@ -206,7 +206,7 @@ func (c *Client) startJob(ctx context.Context, job Job, timeout time.Duration, r
 
 // sendStart makes one attempt to start a job.
 func (c *Client) sendStart(ctx context.Context, job Job, in *wire.ExtendRequest) (*wire.ReceiptResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout/3) // a request that hangs must leave time for another
+	ctx, cancel := withAttemptTimeout(ctx, startTimeout/3) // a request that hangs must leave time for another
 	defer cancel()
 	var response wire.ReceiptsAnswer
 	r := &request{op: opStartJob, method: http.MethodPost, in: in, out: &response, consumes: true, attempts: 1}

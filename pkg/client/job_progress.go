@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 	"unicode/utf8"
@@ -54,8 +53,9 @@ func (m *Received) Cancelled() bool { return m.watched().isCancelled() }
 // The job's status shows it, and the next attempt gets it from LastProgress.
 //
 // Progress does not block, and may be called at any rate: the worker sends the latest value at most once a second, or on Lambda every five.
-// The error is of KindInvalid, ErrNotJobQueue outside a job queue, or ErrNoClient in a trigger's target that has no Client. For a message
-// from Client.Claim or Client.ReadJob, use Client.ReportProgress.
+// The last value travels with the job's outcome, and is the only one that a synchronous trigger's target without a Client sends.
+// The error is of KindInvalid, or ErrNotJobQueue outside a job queue. For a message from
+// Client.Claim or Client.ReadJob, use Client.ReportProgress.
 func (m *Received) Progress(value any) error {
 	encoded, err := EncodeProgress(value)
 	switch job := m.watched(); {
@@ -68,8 +68,6 @@ func (m *Received) Progress(value any) error {
 		return &clientError{&queue.Error{
 			Op: opProgress, Kind: queue.KindConflict, Code: queue.CodeNotJobQueue, Message: "the message was not delivered by a job queue",
 		}}
-	case m.origin == nil:
-		return fmt.Errorf("%s: %w", opProgress, ErrNoClient)
 	}
 	return errors.New(opProgress + ": the message belongs to no Consumer or trigger; use Client.ReportProgress")
 }
@@ -95,7 +93,7 @@ func (c *Client) ReportProgress(ctx context.Context, job Job, value any) (cancel
 
 // EncodeProgress returns a progress value as it is sent, or an error of KindInvalid that does not quote it.
 func EncodeProgress(value any) (json.RawMessage, error) {
-	encoded, err := encodeJSON(value)
+	encoded, err := encodeValue(value)
 	switch {
 	case err != nil || !utf8.Valid(encoded):
 		return nil, queue.Invalid("progress", nil, "must be a JSON value")

@@ -1,9 +1,7 @@
 package client
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -74,13 +72,14 @@ func (q *JobQueue) Submit(ctx context.Context, m Message) (*SubmittedJob, error)
 	return q.submit(ctx, func(p *Producer) (*Future, error) { return p.Send(ctx, m) })
 }
 
-// SubmitJSON is Submit with the JSON encoding of value as the body. m.Body must be empty.
+// SubmitJSON is Submit with the JSON encoding of value as the body. m.Body must be empty. It refuses a value that contains a
+// struct with data and no exported field, such as an error, which would arrive as {}.
 func (q *JobQueue) SubmitJSON(ctx context.Context, m Message, value any) (*SubmittedJob, error) {
 	if len(m.Body) > 0 {
 		return nil, queue.Invalid("body", nil, "must be empty if the body is a value")
 	}
 	var err error
-	if m.Body, err = encodeJSON(value); err != nil {
+	if m.Body, err = encodeValue(value); err != nil {
 		return nil, queue.Invalid("value", nil, "cannot be encoded as JSON: %v", err)
 	}
 	if _, typed := contentTypeOf(m.Headers); !typed {
@@ -146,15 +145,6 @@ func (w *Worker) Run(ctx context.Context) error { return w.consumer.Run(ctx, w.h
 
 // Consumer returns the worker's Consumer, for example for its Health.
 func (w *Worker) Consumer() *Consumer { return w.consumer }
-
-// encodeJSON is json.Marshal without the escaping of HTML, which would count towards the limit of a progress value.
-func encodeJSON(value any) ([]byte, error) {
-	var out bytes.Buffer
-	encoder := json.NewEncoder(&out)
-	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(value)
-	return bytes.TrimSuffix(out.Bytes(), []byte("\n")), err
-}
 
 func jsonHeaders() map[string]string {
 	return map[string]string{queue.HeaderContentType: wire.MediaTypeJSON}

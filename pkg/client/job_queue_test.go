@@ -105,6 +105,44 @@ func TestSubmitTakesEveryKindOfBody(t *testing.T) {
 	wantSame(t, "a submit with an ended context", []any{errors.Is(err, context.Canceled), must(q.Status(ctx))(t).Jobs}, []any{true, uint64(len(jobs))})
 }
 
+func TestReaderAtItsEndIsRefused(t *testing.T) {
+	t.Parallel()
+	f, q := newJobQueueFixture(t)
+	ctx, read := t.Context(), strings.NewReader("film")
+	must(io.Copy(io.Discard, read))(t)
+	_, submitErr := q.SubmitReader(ctx, client.Message{}, read, int64(read.Len()), client.UploadOptions{})
+	_, uploadErr := f.c.Upload(ctx, "videos", read, 0)
+	resultErr := client.Returning(func(context.Context, *client.Received) (any, error) { return read, nil })(ctx, new(client.Received))
+	for _, err := range []error{submitErr, uploadErr, resultErr} {
+		if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), "positioned at its end") {
+			t.Errorf("got %v", err)
+		}
+	}
+	must(q.SubmitReader(ctx, client.Message{}, strings.NewReader(""), 0, client.UploadOptions{}))(t)
+	if _, err := q.SubmitJSON(ctx, client.Message{}, []any{read}); !queue.Is(err, queue.KindInvalid) {
+		t.Errorf("a reader as JSON: got %v", err)
+	}
+}
+
+func TestWaitInsideAHandlerEndsWithItsCancellation(t *testing.T) {
+	t.Parallel()
+	f, q := newJobQueueFixture(t)
+	awaited := submit(t, must(f.c.JobQueue(t.Context(), "idle", client.JobQueueConfig{}))(t), "never runs")
+	ended := make(chan error, 1)
+	f.consume(func(ctx context.Context, m *client.Received) error {
+		noError(t, m.Progress(1))
+		_, err := awaited.Result(ctx)
+		ended <- err
+		return err
+	})
+	job := submit(t, q, "waits")
+	awaitProgress(t, job, "1")
+	must(job.Cancel(t.Context()))(t)
+	if err := wait.Receive(t, "the end of the wait", ended); !errors.Is(err, context.Canceled) || errors.Is(err, client.ErrJobCancelled) {
+		t.Errorf("got %v, want the end of the context, and not a cancel of the awaited job", err)
+	}
+}
+
 func TestJobEndsInEachWayWithEachKindOfWorker(t *testing.T) {
 	t.Parallel()
 	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
@@ -131,7 +169,7 @@ func TestJobEndsInEachWayWithEachKindOfWorker(t *testing.T) {
 				case body == "invalid":
 					return func() {}, nil
 				case body == "silent":
-					return nil, nil //nolint:nilnil // a job without a result
+					return nil, errors.Join(m.Progress(50), m.Progress(100))
 				}
 				return "done", nil
 			}))
@@ -141,7 +179,9 @@ func TestJobEndsInEachWayWithEachKindOfWorker(t *testing.T) {
 			wantSame(t, "result", []string{string(result.Body), result.ContentType(), result.TraceContext().Parent},
 				[]string{`{"at":"\u00e9"}`, "application/json", parent})
 			wantSame(t, "a late cancel", must(resumed.Cancel(ctx))(t), client.JobCancelResult{State: client.JobSucceeded})
-			wantSame(t, "no result", must(submit(t, q, "silent").Result(ctx))(t), nil)
+			silent := submit(t, q, "silent")
+			wantSame(t, "no result", must(silent.Result(ctx))(t), nil)
+			wantSame(t, "last progress", string(must(silent.Status(ctx))(t).Progress), "100")
 
 			_, err := submit(t, q, "invalid").Result(ctx)
 			failure, _ := errors.AsType[*client.JobFailedError](err)

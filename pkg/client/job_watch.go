@@ -31,7 +31,9 @@ type jobWatch struct {
 	client              *Client
 	topic, subscription string
 	onError             func(error)
-	// reporting is held during a request with progress, so that a job's values arrive in order, and before its release.
+	// offline is set for a target without Spillway's address. The watch then only keeps the progress.
+	offline bool
+	// reporting is held during a request with progress, so that a job's values arrive in order, and before its outcome.
 	reporting chan struct{}
 	// wake is signaled when there is progress to send.
 	wake  chan struct{}
@@ -83,7 +85,7 @@ func (w *jobWatch) add(m *Received) *watchedJob {
 	defer w.mu.Unlock()
 	w.polls = m.features.has(featureCancelPoll)
 	w.jobs[j] = struct{}{}
-	if len(w.jobs) == 1 {
+	if len(w.jobs) == 1 && !w.offline {
 		var ctx context.Context
 		ctx, w.stopLoop = context.WithCancel(context.Background()) // #nosec G118 -- end calls it
 		w.loops.Go(func() { w.loop(ctx) })
@@ -101,7 +103,7 @@ func (j *watchedJob) end() {
 	defer w.mu.Unlock()
 	delete(w.jobs, j)
 	delete(w.unsent, j)
-	if len(w.jobs) == 0 {
+	if len(w.jobs) == 0 && !w.offline {
 		w.stopLoop()
 	}
 }
@@ -222,7 +224,10 @@ func (w *jobWatch) checkIfDue(ctx context.Context) (next time.Time) {
 
 // check asks which of the jobs are cancelled.
 func (w *jobWatch) check(ctx context.Context, jobs []*watchedJob) {
-	attemptCtx, cancel := context.WithTimeout(ctx, watchTimeout)
+	if w.offline {
+		return
+	}
+	attemptCtx, cancel := withAttemptTimeout(ctx, watchTimeout)
 	defer cancel()
 	results, err := w.send(attemptCtx, jobs, wire.ExtendRequest{Check: true}, nil, 1)
 	w.noteOutcome(ctx, results, err)
@@ -230,7 +235,7 @@ func (w *jobWatch) check(ctx context.Context, jobs []*watchedJob) {
 
 // report makes one attempt to send the unsent progress of the jobs.
 func (w *jobWatch) report(ctx context.Context, jobs []*watchedJob) {
-	attemptCtx, cancel := context.WithTimeout(ctx, watchTimeout)
+	attemptCtx, cancel := withAttemptTimeout(ctx, watchTimeout)
 	defer cancel()
 	results, err := w.sendProgress(attemptCtx, jobs, 1)
 	w.noteOutcome(ctx, results, err)
@@ -258,20 +263,46 @@ func firstFailure(results []error) error {
 // flush sends the unsent progress of jobs that are about to leave the worker, because the next attempt starts from it. It leaves half of
 // the time of ctx to the caller.
 func (w *jobWatch) flush(ctx context.Context, jobs ...*watchedJob) {
-	if len(w.unsentOf(jobs)) == 0 {
+	if w.offline || len(w.unsentOf(jobs)) == 0 {
 		return
 	}
-	limit := watchTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(deadline)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := withAttemptTimeout(ctx, flushTimeout(ctx))
 	defer cancel()
 	results, err := w.sendProgress(ctx, jobs, 0)
 	if err = cmp.Or(err, firstFailure(results)); err != nil {
 		w.onError(fmt.Errorf("the latest progress of a job was not stored: %w", err))
 	}
 }
+
+func flushTimeout(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(watchTimeout, time.Until(deadline)/2)
+	}
+	return watchTimeout
+}
+
+// lastProgress returns the unsent progress of jobs whose handlers have returned, to be sent with their outcome. It first waits for a report
+// in flight, whose older value could otherwise be stored later. Any report after that has the same values.
+func lastProgress(ctx context.Context, jobs ...*watchedJob) map[Receipt]json.RawMessage {
+	if !slices.ContainsFunc(jobs, (*watchedJob).hasUnsent) {
+		return nil
+	}
+	w := jobs[0].watch
+	select {
+	case w.reporting <- struct{}{}:
+		<-w.reporting
+	case <-time.After(flushTimeout(ctx)):
+	case <-ctx.Done():
+	}
+	values := make(map[Receipt]json.RawMessage)
+	for j, value := range w.unsentOf(jobs) {
+		values[j.receipt] = *value
+	}
+	return values
+}
+
+// hasUnsent reports whether the job has progress that the server has not stored. j may be nil.
+func (j *watchedJob) hasUnsent() bool { return j != nil && len(j.watch.unsentOf([]*watchedJob{j})) > 0 }
 
 // flushAll is flush for all jobs.
 func (w *jobWatch) flushAll(ctx context.Context) { w.flush(ctx, w.beginReport()...) }

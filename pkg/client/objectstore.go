@@ -25,13 +25,15 @@ type presignedRequest struct {
 	cancel      context.CancelCauseFunc
 	timer       *time.Timer
 	// endpoint is the server that the request went to, if that is one of several.
-	endpoint *endpoint
+	endpoint   *endpoint
+	connection *usedConnection
 }
 
 // newPresignedRequest starts the stall timer. The caller must call close.
 func (c *Client) newPresignedRequest(parent context.Context, op string) *presignedRequest {
 	r := &presignedRequest{client: c, op: op, parent: parent}
 	r.ctx, r.cancel = context.WithCancelCause(parent)
+	r.ctx, r.connection = c.watchConnection(r.ctx)
 	r.timer = time.AfterFunc(c.retry.StallTimeout, func() { r.cancel(errStalled) })
 	return r
 }
@@ -46,6 +48,9 @@ func (r *presignedRequest) stalled() bool { return errors.Is(context.Cause(r.ctx
 
 func (r *presignedRequest) close() {
 	r.timer.Stop()
+	if r.stalled() {
+		r.connection.close()
+	}
 	r.cancel(nil)
 }
 
@@ -73,6 +78,7 @@ func (r *presignedRequest) send(
 	c.expect.apply(req)
 	resp, err := c.http.Do(req) // #nosec G704 -- the URL is one that the client's own server has signed
 	c.expect.observe(req, resp, err)
+	r.connection.closeIfTimedOut(r.ctx, err)
 	switch {
 	case err != nil && r.stalled():
 		return nil, r.stallError()

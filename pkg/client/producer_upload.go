@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"container/list"
 	"context"
 	"fmt"
@@ -49,7 +50,7 @@ func (p *Producer) sendUpload(ctx context.Context, m *Message, u *bodyUpload) (*
 	case p.options.Ordered && len(m.Key) == 0:
 		return nil, queue.Invalid("key", nil, "is required if an ordered producer sends a reader or a file")
 	}
-	if err := u.options.validate(u.size); err != nil {
+	if err := cmp.Or(u.options.validate(u.size), checkNotExhausted(u.reader, u.size)); err != nil {
 		return nil, err
 	}
 	f := &Future{upload: u}

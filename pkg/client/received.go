@@ -73,10 +73,11 @@ type Received struct {
 
 	result   *resultHolder // may be nil until a result is set
 	position *positionNode // nil unless a Reader without a group has read the message
-	// interrupted is set if a shutdown has canceled the handler, so that its failure does not count.
-	interrupted bool
-	features    features
+	features features
 }
+
+// KeyText returns the key as it was submitted, or "" if the message has none. A key that is not UTF-8 keeps its bytes.
+func (m *Received) KeyText() string { return string(m.Key) }
 
 // Header returns the value of one header, and whether the message has it.
 func (m *Received) Header(name string) (value string, ok bool) {

@@ -102,6 +102,7 @@ func (m *Received) Save(ctx context.Context, path string) error {
 		return fmt.Errorf("save the body: %w", err)
 	}
 	if err := m.fill(ctx, file); err != nil {
+		_ = os.Remove(partial)
 		return err
 	}
 	if err := os.Rename(partial, path); err != nil {
@@ -112,7 +113,8 @@ func (m *Received) Save(ctx context.Context, path string) error {
 }
 
 // File saves the body as Save does, to a file in os.TempDir that only the current user can read, and returns its path.
-// Further calls return the same path. File must not be called concurrently for one message.
+// Further calls return the same path. File must not be called concurrently for one message. If it cannot write the file, the error
+// is a *TempFolderError, which the handler should return.
 //
 // A Consumer or Reader removes the file when the message's handler returns. For a message from elsewhere, such as
 // Client.Claim, call RemoveFile. If the process is killed first, a later call of File in another process removes it.
@@ -126,20 +128,25 @@ func (m *Received) File(ctx context.Context) (path string, err error) {
 	}
 	reserved, err := namer.Reserve()
 	if err != nil {
-		return "", fmt.Errorf("save the body: %w", err)
+		return "", tempbody.Diagnose(err, max(m.Size, 1))
 	}
 	file, err := os.OpenFile(reserved.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		err = fmt.Errorf("save the body: %w", err)
-	} else {
+	if err == nil {
 		err = m.fill(ctx, file)
 	}
-	if err != nil {
-		_ = reserved.Remove()
-		return "", err
+	if err == nil {
+		m.file = reserved
+		return reserved.Path, nil
 	}
-	m.file = reserved
-	return reserved.Path, nil
+	size := max(m.Size, 1)
+	if partial, err := os.Stat(reserved.Path); err == nil && m.Size < 0 {
+		size = partial.Size() + 1
+	}
+	_ = reserved.Remove()
+	if tempbody.IsAbout(err, reserved.Path) {
+		err = tempbody.Diagnose(err, size)
+	}
+	return "", err
 }
 
 // RemoveFile removes the file that File has created. It succeeds if there is none, or if it was moved.
@@ -161,14 +168,11 @@ func (c *Client) removeFileOf(m *Received) {
 	}
 }
 
-// fill writes the body to a new file and closes that. It removes the file on failure.
+// fill writes the body to a new file and closes that.
 func (m *Received) fill(ctx context.Context, file *os.File) error {
 	err := m.writeTo(ctx, file)
 	if closeErr := file.Close(); err == nil && closeErr != nil {
 		err = fmt.Errorf("save the body: %w", closeErr)
-	}
-	if err != nil {
-		_ = os.Remove(file.Name())
 	}
 	return err
 }

@@ -160,7 +160,7 @@ func (c *Client) attempt(parent context.Context, r *request) error {
 			defer c.endpoints.polls.Delete(r.pollID)
 		}
 	}
-	ctx, cancel := context.WithTimeout(parent, cmp.Or(r.timeout, c.retry.AttemptTimeout)+r.wait)
+	ctx, cancel := withAttemptTimeout(parent, cmp.Or(r.timeout, c.retry.AttemptTimeout)+r.wait)
 	defer cancel()
 	signAgain, err := c.send(ctx, parent, to, r)
 	if signAgain {
@@ -183,6 +183,8 @@ func (c *Client) send(ctx, parent context.Context, to *endpoint, r *request) (si
 	if len(r.query) > 0 {
 		target += "?" + r.query.Encode()
 	}
+	ctx, connection := c.watchConnection(ctx)
+	defer func() { connection.closeIfTimedOut(ctx, err) }()
 	req, err := http.NewRequestWithContext(ctx, r.method, target, requestBody(r.body))
 	if err != nil {
 		return false, &queue.Error{Op: r.op, Kind: queue.KindInvalid, Err: err}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"sync/atomic"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -40,7 +41,7 @@ func (e *ResultError) Error() string { return fmt.Sprintf("the result was not st
 // Unwrap returns the cause.
 func (e *ResultError) Unwrap() error { return e.Err }
 
-// resultHolder holds the result that a handler has set. A message points to it, so that middleware may pass on a copy of the message.
+// resultHolder holds the result that a handler has set, and the rest of its attempt's state. A message points to it, so that middleware may pass on a copy of the message.
 type resultHolder struct {
 	value atomic.Pointer[JobResult]
 	// owner holds the message's claim. It is nil unless the message belongs to a Consumer or is an asynchronous job.
@@ -49,6 +50,10 @@ type resultHolder struct {
 	keepsClaim atomic.Bool
 	// job is nil unless a worker holds the message as a job of a job queue.
 	job *watchedJob
+	// stop is nil unless the message belongs to a Consumer or a webhook.
+	stop     *stopSignal
+	deadline handlerDeadline
+	failedAt atomic.Pointer[time.Time]
 }
 
 // claimOwner keeps the claim of a message whose result waits for the result topic.

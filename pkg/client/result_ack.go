@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"net/http"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -14,7 +15,7 @@ import (
 const (
 	// maxResultRequestBytes keeps an ack request below the 6 MB that Lambda accepts.
 	maxResultRequestBytes = 4 << 20
-	// resultOverheadBytes exceeds the JSON of a result without its body and headers, and with both copies of its receipt.
+	// resultOverheadBytes exceeds the JSON of a result without its body and headers, and with all copies of its receipt.
 	resultOverheadBytes = 512
 )
 
@@ -36,17 +37,38 @@ func (c *Client) AckWithResults(ctx context.Context, topic, subscription string,
 	if n := len(acks); n == 0 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("acks", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
 	}
-	end := c.startRequest(ctx, "ack", topic, subscription)
-	errs, err := c.ackWithResults(ctx, topic, subscription, acks)
-	end(len(acks), cmp.Or(err, cmp.Or(errs...)))
-	return errs, err
+	pending := make([]pendingAck, len(acks))
+	for i := range acks {
+		pending[i] = pendingAck{receipt: acks[i].Receipt, result: &acks[i].Result}
+	}
+	return c.ackEach(ctx, topic, subscription, pending)
 }
 
-func (c *Client) ackWithResults(ctx context.Context, topic, subscription string, acks []ResultAck) ([]error, error) {
-	errs := make([]error, len(acks))
+// pendingAck is the ack of one message. Its result and its last progress may be nil.
+type pendingAck struct {
+	receipt  Receipt
+	result   *JobResult
+	progress json.RawMessage
+}
+
+// encodedSize estimates the bytes that the ack adds to a request.
+func (a *pendingAck) encodedSize() int {
+	if a.result == nil {
+		return resultOverheadBytes + len(a.progress)
+	}
+	return a.result.encodedSize() + len(a.progress)
+}
+
+// ackEach implements AckWithResults. Unlike Ack, it does not coalesce receipts.
+func (c *Client) ackEach(ctx context.Context, topic, subscription string, acks []pendingAck) (errs []error, err error) {
+	end := c.startRequest(ctx, "ack", topic, subscription)
+	defer func() { end(len(acks), cmp.Or(err, cmp.Or(errs...))) }()
+	errs = make([]error, len(acks))
 	var todo []int
 	for i := range acks {
-		errs[i] = acks[i].Result.validate()
+		if acks[i].result != nil {
+			errs[i] = acks[i].result.validate()
+		}
 		if errs[i] == nil {
 			todo = append(todo, i)
 		}
@@ -75,9 +97,9 @@ func (c *Client) ackWithResults(ctx context.Context, topic, subscription string,
 }
 
 // resultsWithin returns the first of the indexes, and as many more as fit a request of limit bytes.
-func resultsWithin(acks []ResultAck, indexes []int, limit int) (part []int, size int) {
+func resultsWithin(acks []pendingAck, indexes []int, limit int) (part []int, size int) {
 	for n, i := range indexes {
-		next := acks[i].Result.encodedSize()
+		next := acks[i].encodedSize()
 		if n > 0 && size+next > limit {
 			return indexes[:n], size
 		}
@@ -95,21 +117,35 @@ func (r *JobResult) encodedSize() int {
 	return size
 }
 
+func (r *JobResult) encode(receipt string) wire.ResultIn {
+	in := wire.ResultIn{Receipt: receipt, Headers: r.Headers}
+	if object := &r.Object; object.Name != "" {
+		in.Object, in.Size, in.Checksum = object.Name, &object.Size, object.checksum()
+	} else {
+		in.BodyBase64 = base64.StdEncoding.AppendEncode(nil, r.Body)
+	}
+	return in
+}
+
 // sendResults sends the acks at the given indexes in one request, and stores their outcomes at the same indexes of errs.
-func (c *Client) sendResults(ctx context.Context, topic, subscription string, acks []ResultAck, indexes []int, errs []error) error {
-	in := wire.ReceiptsRequest{Receipts: make([]string, len(indexes)), Results: make([]wire.ResultIn, len(indexes))}
-	for n, i := range indexes {
-		result := &acks[i].Result
-		in.Receipts[n] = acks[i].Receipt.String()
-		in.Results[n] = wire.ResultIn{Receipt: in.Receipts[n], Headers: result.Headers}
-		if object := &result.Object; object.Name != "" {
-			in.Results[n].Object, in.Results[n].Size, in.Results[n].Checksum = object.Name, &object.Size, object.checksum()
-		} else {
-			in.Results[n].BodyBase64 = base64.StdEncoding.AppendEncode(nil, result.Body)
+func (c *Client) sendResults(ctx context.Context, topic, subscription string, acks []pendingAck, indexes []int, errs []error) error {
+	var in wire.ReceiptsRequest
+	for _, i := range indexes {
+		receipt := acks[i].receipt.String()
+		in.Receipts = append(in.Receipts, receipt)
+		if acks[i].result != nil {
+			in.Results = append(in.Results, acks[i].result.encode(receipt))
+		}
+		if acks[i].progress != nil {
+			in.Progress = append(in.Progress, wire.JobProgress{Receipt: receipt, Value: acks[i].progress})
 		}
 	}
+	body, err := encodeJSON(&in)
+	if err != nil {
+		return err
+	}
 	var response wire.ReceiptsAnswer
-	r := &request{op: "ack", method: http.MethodPost, in: &in, out: &response, consumes: true}
+	r := &request{op: "ack", method: http.MethodPost, body: body, mediaType: wire.MediaTypeJSON, out: &response, consumes: true}
 	if err := c.onSubscription(ctx, topic, subscription, r, "ack"); err != nil {
 		return err
 	}
@@ -131,12 +167,13 @@ func (c *Client) AckJobWithResult(ctx context.Context, job Job, result JobResult
 			return err
 		}
 	}
-	return c.retryFinishedJob(ctx, func() error { return c.ackJobWithResult(ctx, job, result) })
+	return c.retryFinishedJob(ctx, func() error { return c.ackJobWith(ctx, job, &result, nil) })
 }
 
-// ackJobWithResult sends a result that needs no upload, with the retries of an ordinary request.
-func (c *Client) ackJobWithResult(ctx context.Context, job Job, result JobResult) error {
+// ackJobWith sends a result that needs no upload and the last progress of a watched job, with the retries of an ordinary request. Both may be nil.
+func (c *Client) ackJobWith(ctx context.Context, job Job, result *JobResult, watched *watchedJob) error {
 	return c.onJob(ctx, job, func(receipts []Receipt) ([]error, error) {
-		return c.AckWithResults(ctx, job.Topic, job.Subscription, []ResultAck{{receipts[0], result}})
+		progress := lastProgress(ctx, watched)[receipts[0]]
+		return c.ackEach(ctx, job.Topic, job.Subscription, []pendingAck{{receipts[0], result, progress}})
 	})
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -46,7 +47,7 @@ func (c *Client) prepareResult(ctx context.Context, to *resultUpload, r io.Reade
 }
 
 func readResult(r io.Reader, size int64, headers map[string]string) (JobResult, error) {
-	if err := (UploadOptions{}).validate(size); err != nil {
+	if err := cmp.Or(UploadOptions{}.validate(size), checkNotExhausted(r, size)); err != nil {
 		return JobResult{}, err
 	}
 	result := JobResult{Body: make([]byte, size), Headers: headers}

@@ -29,8 +29,9 @@ type ResultFile struct {
 //   - a JobResult as it is;
 //   - any other value as JSON, with the content type application/json.
 //
-// In a job queue, a value that is none of these makes the job a dead letter without a retry. Examples are a channel, an error, and a reader
-// of unknown length. Elsewhere it is ignored, as is every value if the subscription has no result topic.
+// In a job queue, a value that is none of these makes the job a dead letter without a retry. Examples are a channel, an error, a struct without
+// exported fields at any depth, and a reader of unknown length.
+// Elsewhere it is ignored, as is every value if the subscription has no result topic.
 func Returning[T any](handler func(context.Context, *Received) (T, error)) Handler {
 	return func(ctx context.Context, m *Received) error {
 		returned, err := handler(ctx, m)
@@ -100,7 +101,7 @@ func (m *Received) setResultValue(ctx context.Context, value any) error {
 	case error:
 		return m.refuseResult(value, errors.New("an error belongs in the second return value"))
 	default:
-		body, err := encodeJSON(value)
+		body, err := encodeValue(value)
 		if err != nil {
 			return m.refuseResult(value, err)
 		}

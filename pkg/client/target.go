@@ -3,19 +3,16 @@ package client
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
+	"os"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // ErrNoClient is wrapped by the error of a LambdaHandler or WebhookHandler that needs to send a request, and has no Client.
-var ErrNoClient = errors.New("the handler was created without a Client")
+var ErrNoClient = errors.New("the handler was created without a Client, and SPILLWAY_ENDPOINT is not set")
 
 // TargetOptions are the optional arguments of NewLambdaHandler and NewWebhookHandler.
 type TargetOptions struct {
@@ -38,7 +35,9 @@ type target struct {
 	handler   Handler
 	options   TargetOptions
 
-	noClientWarning sync.Once
+	// stop is nil unless the target is a webhook.
+	stop *stopSignal
+
 	// watches has a *jobWatch for each "topic/subscription" of a job queue.
 	watches sync.Map
 }
@@ -51,6 +50,11 @@ func newTarget(c *Client, handler Handler, o TargetOptions) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c == nil && os.Getenv(envEndpoint) != "" {
+		if c, err = New("", Options{}); err != nil {
+			return nil, err
+		}
+	}
 	t := &target{client: c, connected: c != nil, handler: withMiddleware(handler, o.HandlerTimeout, o.Middleware), options: o}
 	if c == nil {
 		if t.client, err = New("http://spillway.invalid", Options{}); err != nil {
@@ -62,61 +66,69 @@ func newTarget(c *Client, handler Handler, o TargetOptions) (*target, error) {
 	return t, nil
 }
 
-// itemFailure is an entry of batchItemFailures.
-type itemFailure struct {
-	ID string `json:"itemIdentifier"`
-}
-
 // runBatch handles the messages of a synchronous trigger in order, and returns the response. Handlers run with handlers as their
-// context. The messages that have not started when it ends are listed as failed.
+// context. The messages that have not started when it ends are listed as failed. ctx limits the requests after a handler.
 func (t *target) runBatch(ctx, handlers context.Context, messages []eventMessage) ([]byte, error) {
-	response := batchResponse{Failures: []itemFailure{}}
+	response := newBatchResponse(len(messages))
 	failedKeys := make(map[string]bool)
-	releases := make(map[*Received]ReleaseOptions)
-	var jobs []*watchedJob
+	errs := make([]error, len(messages))
 	for _, m := range messages {
-		if job := t.watch(m.Received); job != nil {
-			jobs = append(jobs, job)
-			defer job.end() //nolint:gocritic // all jobs end with the batch
-		}
+		defer t.watch(m.Received).end() //nolint:gocritic // all jobs end with the batch
 	}
-	for _, m := range messages {
+	for i, m := range messages {
 		key := string(m.Key)
 		if handlers.Err() != nil || failedKeys[key] {
 			response.Failures = append(response.Failures, itemFailure{m.itemID})
 			continue
 		}
-		err := timeoutOr(handlers, t.call(handlers, m.Received))
-		if err == nil && !m.Cancelled() {
-			err = response.addResult(handlers, m)
+		if errs[i] = t.runMessage(ctx, handlers, m, response); errs[i] != nil {
+			response.Failures = append(response.Failures, itemFailure{m.itemID})
+			failedKeys[key] = m.ordered && key != ""
+			t.reportResult(m.Received, errs[i])
 		}
-		if job := m.watched(); job != nil && err != nil && errors.Is(context.Cause(handlers), context.Canceled) {
-			job.watch.check(context.WithoutCancel(ctx), []*watchedJob{job}) // a dispatcher ends the call of a cancelled job
-		}
-		if err == nil || m.Cancelled() {
-			m.watched().end()
+	}
+	for i, m := range messages {
+		if errs[i] == nil {
 			continue
 		}
-		response.Failures = append(response.Failures, itemFailure{m.itemID})
-		failedKeys[key] = m.ordered && key != ""
-		t.reportResult(m.Received, err)
-		if o := t.releaseOptions(m.Received, err, false); o.HasDelay || o.DeadLetter {
-			releases[m.Received] = o
+		if m.dependsOnStop(errs[i]) {
+			m.result.awaitStopGrace()
 		}
+		o := t.releaseOptions(m.Received, errs[i], false)
+		if o.Uncounted && !o.HasDelay { // a webhook that is stopping may get the message back
+			o.Delay, o.HasDelay = minRetryDelay, true
+		}
+		response.addRelease(m, o)
 	}
-	if len(jobs) > 0 {
-		flushing, cancel := outlastCaller(ctx)
-		defer cancel()
-		jobs[0].watch.flush(flushing, jobs...)
+	return response.encode()
+}
+
+// runMessage calls the handler, and adds the message's result and last progress to the response. It returns nil for a cancelled job.
+func (t *target) runMessage(ctx, handlers context.Context, m eventMessage, response *batchResponse) error {
+	err := timeoutOr(handlers, t.call(handlers, m.Received))
+	if err == nil && !m.Cancelled() {
+		err = response.addResult(handlers, m)
 	}
-	// The dispatcher extends the claim of the batch as a whole, so no message may leave it while handlers run.
-	t.releaseBatch(ctx, releases)
-	return json.Marshal(&response)
+	m.result.noteFailure()
+	if job := m.watched(); job != nil {
+		defer job.end()
+		if err != nil && errors.Is(context.Cause(handlers), context.Canceled) {
+			// The dispatcher has ended the call, as it does for a cancelled job, and will not read the response.
+			ctx := context.WithoutCancel(ctx)
+			job.watch.check(ctx, []*watchedJob{job})
+			job.flush(ctx)
+		}
+		response.addProgress(m, lastProgress(ctx, job)[m.Receipt])
+	}
+	if m.Cancelled() {
+		return nil
+	}
+	return err
 }
 
 // watch starts watching a message if it is a job of a job queue, and otherwise returns nil.
 func (t *target) watch(m *Received) *watchedJob {
-	if !m.InJobQueue() || !t.connected {
+	if !m.InJobQueue() {
 		return nil
 	}
 	name := m.Topic + "/" + m.Subscription
@@ -124,46 +136,12 @@ func (t *target) watch(m *Received) *watchedJob {
 	if !ok {
 		topic, subscription := m.Topic, m.Subscription
 		onError := func(err error) { t.report(err, "topic", topic, "subscription", subscription) }
-		w, _ = t.watches.LoadOrStore(name, newJobWatch(t.client, topic, subscription, onError))
+		watch := newJobWatch(t.client, topic, subscription, onError)
+		watch.offline = !t.connected
+		w, _ = t.watches.LoadOrStore(name, watch)
 	}
 	m.result.job = w.(*jobWatch).add(m) //nolint:forcetypeassert // the map holds nothing else
 	return m.result.job
-}
-
-// outlastCaller returns a context that keeps the deadline of ctx, but does not end when a webhook's caller disconnects.
-func outlastCaller(ctx context.Context) (context.Context, context.CancelFunc) {
-	if deadline, ok := ctx.Deadline(); ok {
-		return context.WithDeadline(context.WithoutCancel(ctx), deadline)
-	}
-	return context.WithCancel(context.WithoutCancel(ctx))
-}
-
-// releaseBatch applies the outcomes that a response cannot express. A message whose release fails is an ordinary failure.
-func (t *target) releaseBatch(ctx context.Context, releases map[*Received]ReleaseOptions) {
-	if len(releases) > 0 && !t.connected {
-		t.noClientWarning.Do(func() {
-			t.client.onWarning("RetryAfter, Postpone, DeadLetter and Stop count as ordinary failures, because " + ErrNoClient.Error())
-		})
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, settleGrace) // a late response would fail the whole batch
-	defer cancel()
-	var requests errgroup.Group
-	requests.SetLimit(maxReleases)
-	for m, o := range releases {
-		requests.Go(func() error {
-			err := t.client.RetryJob(ctx, m.reference(), o)
-			if refusedAsCancelled(err) {
-				return nil
-			}
-			if o.DeadLetter && isRejection(err) {
-				err = fmt.Errorf("%w: %w", errDeadLetterRejected, err)
-			}
-			t.reportError(m, err)
-			return nil
-		})
-	}
-	_ = requests.Wait() // errors go to OnError
 }
 
 func (m *Received) reference() Job {
@@ -189,20 +167,24 @@ func (t *target) releaseOptions(m *Received, err error, interrupted bool) (o Rel
 	case isStop:
 		o = releaseWithoutFailure(d, stop.Error())
 		o.Delay = minRetryDelay // a target cannot stop, and would get the message back at once
+	case errors.Is(err, errNotStarted):
+		o = ReleaseOptions{Uncounted: true, Reason: queue.ReasonInterrupted}
 	case IsPostponed(err):
 		o = postponeOptions(max(postponementIn(err).After, 0))
 	default:
-		o = releaseAfterFailure(err, !t.options.NoStackTraces, interrupted)
+		o = t.client.releaseAfterFailure(m, err, !t.options.NoStackTraces, interrupted)
 	}
 	return o
 }
 
 // reportResult reports a handler's result if it is a failure.
 func (t *target) reportResult(m *Received, err error) {
-	switch {
+	switch folder, isFolder := errors.AsType[*TempFolderError](err); {
 	case err == nil || IsPostponed(err):
 	case t.options.OnError != nil:
 		t.options.OnError(&MessageError{ID: m.ID, Err: err, DeadLettered: m.DeadLetters(err)})
+	case isFolder:
+		t.reportError(m, folder)
 	case isUnstoredResult(&MessageError{Err: err}):
 		t.reportError(m, err)
 	default:
@@ -224,5 +206,5 @@ func (t *target) report(err error, attributes ...any) {
 		t.options.OnError(err)
 		return
 	}
-	t.client.logger.Warn("spillway: trigger target error", append(attributes, "error", err)...)
+	t.client.logger.Warn("spillway: trigger target error", append(attributes, "error", maskSecrets(err.Error()))...)
 }

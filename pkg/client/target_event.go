@@ -90,7 +90,7 @@ func (t *target) decodeRecord(r *eventRecord) (m eventMessage, err error) {
 		Received: &Received{
 			Topic: r.SourceARN[strings.LastIndexByte(r.SourceARN, ':')+1:], Subscription: a.Subscription,
 			DedupID: a.DedupID, Attempt: a.Attempt, Created: queue.Millis(a.Sent).Time(), headers: r.headers(),
-			LastAttempt: a.LastAttempt, RunAlone: a.RunAlone, result: new(resultHolder),
+			LastAttempt: a.LastAttempt, RunAlone: a.RunAlone, result: &resultHolder{stop: t.stop},
 		},
 	}
 	switch {

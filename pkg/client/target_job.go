@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // ErrNotAJob is the error of Received.HandOff and Received.ExtendJob for a message of a Consumer or a synchronous trigger.
@@ -46,10 +48,6 @@ type runningJob struct {
 	onReturn func()
 	// interrupted is closed by a shutdown, or shortly before a function's deadline; set by run.
 	interrupted <-chan struct{}
-
-	deadline handlerDeadline
-	// timedOut means that the handler has exceeded HandlerTimeout before it was canceled.
-	timedOut, canceled atomic.Bool
 
 	mu     sync.Mutex // held during an extension, so that expiry follows the last one; guards the fields below
 	excuse excuseState
@@ -110,12 +108,17 @@ func (j *runningJob) extend(ctx context.Context, timeout time.Duration) error {
 	return err
 }
 
+// timeLeft returns the timeout for an extension that keeps the job's own. The caller holds j.mu.
+func (j *runningJob) timeLeft() time.Duration {
+	return min(max(time.Until(j.until), queue.MinVisibilityTimeout), queue.MaxJobTimeout)
+}
+
 // run calls the handler and settles the job. ctx limits the settlement. When interrupt ends, the handler is canceled, and after grace
 // the job is released even if the handler still runs. run returns an error if the job remains unsettled against its will.
 func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) error {
 	defer j.finish()
 	j.interrupted = interrupt.Done()
-	handlerCtx, cancel := context.WithCancelCause(withDeadlineOf(interrupt, &j.deadline))
+	handlerCtx, cancel := context.WithCancelCause(interrupt)
 	defer cancel(nil)
 	defer context.AfterFunc(j.claim, func() { cancel(ErrClaimLost) })()
 	go func() {
@@ -126,7 +129,12 @@ func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) er
 		j.result = errors.New("the handler called runtime.Goexit")
 		j.result = j.call(handlerCtx, j.message)
 	}()
+	var reporting sync.WaitGroup
+	running, returned := context.WithCancel(ctx)
+	reporting.Go(func() { j.overdueLoop(running) })
 	err := j.awaitHandler(interrupt, grace)
+	returned()
+	reporting.Wait()
 	switch {
 	case err == nil && j.handedOff.Load():
 		j.message.watched().flush(ctx)
@@ -139,9 +147,11 @@ func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) er
 		return nil
 	}
 	err = timeoutOr(interrupt, err)
-	timedOut := errors.Is(context.Cause(interrupt), ErrHandlerTimeout) || errors.Is(err, ErrHandlerTimeout) || j.timedOut.Load()
-	shutdown := interrupt.Err() != nil && !timedOut
-	j.message.interrupted = shutdown
+	shutdown := errors.Is(context.Cause(interrupt), errShuttingDown)
+	if err != nil && j.message.dependsOnStop(err) {
+		j.message.result.noteFailure()
+		j.message.result.awaitStopGrace()
+	}
 	j.reportResult(j.message, err)
 	if err = j.settle(ctx, err, shutdown); refusedAsCancelled(err) {
 		return nil
@@ -168,8 +178,6 @@ func (j *runningJob) awaitHandler(interrupt context.Context, grace time.Duration
 		return j.result
 	case <-interrupt.Done():
 	}
-	j.timedOut.Store(j.deadline.hasPassed())
-	j.canceled.Store(true)
 	select {
 	case <-j.done:
 		return j.result
@@ -195,7 +203,7 @@ func (j *runningJob) settle(ctx context.Context, result error, shutdown bool) er
 		j.reportResult(j.message, result)
 	}
 	if result == nil {
-		return j.retryWhileClaimed(ctx, func(ctx context.Context) error { return j.client.ackJob(ctx, job) })
+		return j.retryWhileClaimed(ctx, func(ctx context.Context) error { return j.client.ackJobWith(ctx, job, nil, j.message.watched()) })
 	}
 	o := j.releaseOptions(j.message, result, shutdown)
 	release := func(ctx context.Context) error {
@@ -222,7 +230,7 @@ func (j *runningJob) retryWhileClaimed(ctx context.Context, send func(context.Co
 		if deadline, ok := ctx.Deadline(); ok { // a request that hangs must leave time for another
 			limit = min(limit, max(time.Until(deadline)/4, minSettleTimeout))
 		}
-		ctx, cancel := context.WithTimeout(ctx, limit)
+		ctx, cancel := withAttemptTimeout(ctx, limit)
 		defer cancel()
 		return send(ctx)
 	})

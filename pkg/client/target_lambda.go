@@ -27,8 +27,8 @@ type LambdaHandler struct{ target *target }
 // An asynchronous trigger's job is started first, so that a duplicate or late event does not reach the handler. The job is not extended
 // automatically: see Received.ExtendJob and Received.HandOff.
 //
-// c needs the right to consume from the subscription. It may be nil for a synchronous trigger, and RetryAfter, Postpone, DeadLetter and
-// Stop are then ordinary failures.
+// c needs the right to consume from the subscription. If it is nil, the variables SPILLWAY_ENDPOINT and SPILLWAY_TOKEN configure one, as
+// for New. A synchronous trigger needs neither, except to upload a large result, to learn of a cancel, and to report progress while it runs.
 func NewLambdaHandler(c *Client, handler Handler, o TargetOptions) (*LambdaHandler, error) {
 	t, err := newTarget(c, handler, o)
 	if err != nil {
@@ -49,9 +49,9 @@ func (h *LambdaHandler) Invoke(ctx context.Context, event []byte) ([]byte, error
 	handlers, cancel := beforeDeadline(ctx, margin, timedOut)
 	defer cancel()
 	if messages[0].jobTimeout == 0 {
-		releases, cancel := beforeDeadline(ctx, margin/4, nil) // leave time for the response
+		requests, cancel := beforeDeadline(ctx, margin/4, nil) // leave time for the response
 		defer cancel()
-		return h.target.runBatch(releases, handlers, messages)
+		return h.target.runBatch(requests, handlers, messages)
 	}
 
 	job, err := h.target.start(handlers, messages[0])

@@ -2,12 +2,14 @@ package client_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -135,18 +137,21 @@ func batchEvent(sequence string, bodies ...string) []byte {
 	return []byte(`{"Records": [` + strings.Join(records, ",") + `]}`)
 }
 
-func failuresOf(ids ...string) string {
+// failuresOf returns a response with the given entries of spillwayReleases.
+func failuresOf(releases string, ids ...string) string {
 	for i, id := range ids {
 		ids[i] = `{"itemIdentifier":"` + id + `"}`
 	}
-	return `{"batchItemFailures":[` + strings.Join(ids, ",") + `]}`
+	return `{"batchItemFailures":[` + strings.Join(ids, ",") + `],"spillwayReleases":[` + releases + `]}`
 }
 
-func TestBatchListsFailuresAndReleasesAfterAllHandlers(t *testing.T) {
+func TestBatchHasItsFailuresAndReleasesInTheResponse(t *testing.T) {
 	t.Parallel()
+	const releases = `{"itemIdentifier":"a-fails","reason":"private text"},` +
+		`{"itemIdentifier":"b-later","delay":60,"countDelivery":false,"reason":"postponed by the handler"}`
 	for name, test := range map[string]struct{ sequence, steps, response string }{
-		"unordered": {"", "a-ok a-fails a-next b-later c-ok release", failuresOf("a-fails", "b-later")},
-		"ordered":   {"1", "a-ok a-fails b-later c-ok release", failuresOf("a-fails", "a-next", "b-later")},
+		"unordered": {"", "a-ok a-fails a-next b-later c-ok", failuresOf(releases, "a-fails", "b-later")},
+		"ordered":   {"1", "a-ok a-fails b-later c-ok", failuresOf(releases, "a-fails", "a-next", "b-later")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var steps []string
@@ -182,28 +187,44 @@ func TestBatchRespondsBeforeTheFunctionsDeadline(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		began := time.Now()
-		wantSame(t, "response", string(must(h.Invoke(ctx, batchEvent("", "quick", "slow", "quick2")))(t)), failuresOf("slow", "quick2"))
+		wantSame(t, "response", string(must(h.Invoke(ctx, batchEvent("", "quick", "slow", "quick2")))(t)),
+			failuresOf(`{"itemIdentifier":"slow","reason":"handler timed out: the function's timeout is about to end"}`, "slow", "quick2"))
 		wantSame(t, "duration", time.Since(began), 55*time.Second)
 	})
 }
 
 func TestSynchronousTargetNeedsNoClient(t *testing.T) {
 	t.Parallel()
-	f := newTargetFixture(t, client.SubscriptionConfig{MaxDeliveries: new(2), Backoff: &[]float64{0}})
-	sizes := make(chan int, 2)
+	f, q := newJobQueueFixture(t)
+	var calls []string
 	f.trigger(client.TriggerConfig{}, must(client.NewWebhookHandler(nil, func(ctx context.Context, m *client.Received) error {
 		body, err := m.Bytes(ctx)
-		sizes <- len(body)
-		if m.Attempt == 1 {
-			return client.DeadLetter(errors.New("an ordinary failure without a client"))
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		calls = append(calls, fmt.Sprintf("%d %d %s", len(body), m.Attempt, string(m.LastProgress())))
+		if err = errors.Join(err, m.Progress(0), m.Progress(len(calls))); err != nil || len(calls) <= 2 {
+			return cmp.Or(err, client.Postpone(0))
 		}
-		return err
+		return client.DeadLetter(errors.New("no codec"))
 	}, client.WebhookOptions{Secrets: []string{webhookSecret}, TargetOptions: f.options()}))(t))
-	f.send(client.Message{Body: make([]byte, 4_500_000)})
-	for range 2 {
-		wantSame(t, "size", wait.Receive(t, "a call", sizes), 4_500_000)
+	job := must(q.Submit(t.Context(), client.Message{Body: make([]byte, 4_500_000)}))(t)
+	_, err := job.Result(t.Context())
+	wantSame[error](t, "outcome", err, &client.JobFailedError{ID: job.ID, Reason: "no codec", Attempts: 1})
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	wantSame(t, "calls", calls, []string{"4500000 1 ", "4500000 1 1", "4500000 1 2"})
+}
+
+func TestResponseKeepsEveryOutcomeWithinItsLimit(t *testing.T) {
+	t.Parallel()
+	h := must(client.NewLambdaHandler(nil, func(context.Context, *client.Received) error {
+		return client.DeadLetter(&queue.StackTraceError{Err: errors.New("no codec"), StackTrace: strings.Repeat("frame\n", 1000)})
+	}, client.TargetOptions{OnError: func(error) {}}))(t)
+	encoded := must(h.Invoke(t.Context(), batchEvent("", slices.Repeat([]string{"a"}, 1500)...)))(t)
+	count := func(text string) int { return bytes.Count(encoded, []byte(text)) }
+	if traces := count("stackTrace"); len(encoded) > 6<<20 || count(`"deadLetter":true,"reason":"no codec"`) != 1500 || traces < 1000 {
+		t.Errorf("got %d bytes with %d dead letters and %d traces", len(encoded), count("deadLetter"), traces)
 	}
-	f.awaitSettled()
 }
 
 func FuzzInvoke(f *testing.F) {

@@ -32,6 +32,7 @@ var (
 	errTooManyJobs  = errors.New("the webhook is running its maximum number of jobs")
 	errRunningAlone = errors.New("the webhook is running a job alone")
 	errShuttingDown = errors.New("the webhook is shutting down")
+	errNotStarted   = errors.New("the job did not get to run alone")
 )
 
 // WebhookOptions are the arguments of NewWebhookHandler.
@@ -88,6 +89,7 @@ func NewWebhookHandler(c *Client, handler Handler, o WebhookOptions) (*WebhookHa
 	h.accepting, h.stopAccepting = context.WithCancel(context.Background())     // #nosec G118 -- Shutdown calls it
 	h.handlers, h.stopHandlers = context.WithCancel(context.Background())       // #nosec G118 -- Shutdown calls it
 	h.settlements, h.stopSettlements = context.WithCancel(context.Background()) // #nosec G118 -- Shutdown calls it
+	t.stop = newStopSignal(h.accepting)
 	return h, nil
 }
 
@@ -189,7 +191,7 @@ func (h *WebhookHandler) runJob(ctx context.Context, job *runningJob, timeout ti
 		context.AfterFunc(job.claim, h.endIsolation) // once the job is settled or has timed out
 		if !h.awaitOtherJobs(ctx, job, timeout) {
 			h.vacate()
-			job.reportError(job.message, job.settle(h.settlements, errShuttingDown, true))
+			job.reportError(job.message, job.settle(h.settlements, errNotStarted, true))
 			job.finish()
 			return
 		}
@@ -265,10 +267,12 @@ func (h *WebhookHandler) admit(alone bool) error {
 	return nil
 }
 
-// Shutdown refuses new jobs, and waits until the running ones are settled. If the process is killed meanwhile, their deliveries do
-// not count. If ctx ends first, it cancels their handlers, releases the
-// jobs without counting the delivery, and returns the error of ctx. That takes at most 15 s more. The calls of a synchronous trigger are
-// requests, for which http.Server.Shutdown waits.
+// Shutdown refuses new jobs, and waits until the running ones are settled. If one fails or times out meanwhile, or the process is killed,
+// its delivery does not count; see Received.Stopping. If ctx ends first, Shutdown cancels their handlers, releases the jobs without
+// counting the delivery, and returns the error of ctx. That takes at most 15 s more.
+//
+// The calls of a synchronous trigger are requests, for which http.Server.Shutdown waits. Call this method first, so that their failures
+// do not count either.
 func (h *WebhookHandler) Shutdown(ctx context.Context) error {
 	h.mu.Lock()
 	h.stopAccepting()

@@ -82,7 +82,7 @@ func (c *Client) Upload(ctx context.Context, topic string, r io.Reader, size int
 
 // UploadWith is Upload with a content type or a progress callback.
 func (c *Client) UploadWith(ctx context.Context, topic string, r io.Reader, size int64, o UploadOptions) (Object, error) {
-	if err := o.validate(size); err != nil {
+	if err := cmp.Or(o.validate(size), checkNotExhausted(r, size)); err != nil {
 		return Object{}, err
 	}
 	return c.newUpload(topic, r, size, o).run(ctx)

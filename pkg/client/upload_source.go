@@ -11,6 +11,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
@@ -37,6 +39,27 @@ func readError(err error) error {
 		err = fmt.Errorf("it is shorter than its size: %w", err)
 	}
 	return sourceError{fmt.Errorf("read the body to upload: %w", err)}
+}
+
+// checkNotExhausted refuses an empty body from a reader that has content, all of it before its position. Such a size comes from a
+// file that was written or read, and not rewound. With any other size, the read fails.
+func checkNotExhausted(r io.Reader, size int64) error {
+	seeker, ok := r.(io.Seeker)
+	if !ok || size != 0 {
+		return nil
+	}
+	position, err := seeker.Seek(0, io.SeekCurrent)
+	if err != nil || position == 0 {
+		return nil //nolint:nilerr // a pipe has no position
+	}
+	end, err := seeker.Seek(0, io.SeekEnd)
+	if _, err := seeker.Seek(position, io.SeekStart); err != nil {
+		return readError(err)
+	}
+	if err == nil && end > 0 && position >= end {
+		return queue.Invalid("body", nil, "has %d bytes, but is positioned at its end; seek to its start", end)
+	}
+	return nil
 }
 
 // uploadSource is the reader that supplies the body of an upload.

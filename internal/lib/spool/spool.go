@@ -11,6 +11,7 @@ import (
 	"os"
 
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 )
 
 // maxGrownBytes is the size above which a Buffer allocates its whole MemoryLimit. Growing step by step would copy the content several times.
@@ -21,13 +22,15 @@ type Buffer struct {
 	// MemoryLimit is the size above which the content moves to a file. Limit is the size above which writes fail.
 	MemoryLimit, Limit int64
 
-	memory []byte
-	file   *os.File
-	size   int64
-	err    error
+	memory  []byte
+	file    *os.File
+	untrack func()
+	size    int64
+	err     error
 }
 
-// Write implements io.Writer. After one failure, all writes fail.
+// Write implements io.Writer. After one failure, all writes fail. If the temporary folder is the cause, the error is a
+// *tempbody.FolderError, and the content is gone.
 func (b *Buffer) Write(p []byte) (int, error) {
 	if b.err == nil {
 		b.err = b.write(p)
@@ -51,7 +54,8 @@ func (b *Buffer) write(p []byte) error {
 		return nil
 	}
 	if err := b.writeToFile(p); err != nil {
-		return fmt.Errorf("write to the temporary folder (%s): %w", osfile.TempDirVariable, err)
+		b.Close()
+		return tempbody.Diagnose(err, b.size+int64(len(p)))
 	}
 	return nil
 }
@@ -61,6 +65,7 @@ func (b *Buffer) writeToFile(p []byte) (err error) {
 		if b.file, err = osfile.CreateScratch("spillway-spool-"); err != nil {
 			return err
 		}
+		b.untrack = tempbody.Track(b.file)
 		if _, err := b.file.Write(b.memory); err != nil {
 			return err
 		}
@@ -85,5 +90,6 @@ func (b *Buffer) Content() *io.SectionReader {
 func (b *Buffer) Close() {
 	if b.file != nil {
 		_ = b.file.Close() // nothing is read from it again
+		b.untrack()
 	}
 }

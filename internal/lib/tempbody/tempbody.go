@@ -1,4 +1,5 @@
-// Package tempbody names the temporary copies of message bodies, and removes those that killed workers have left.
+// Package tempbody names the temporary copies of message bodies, removes those that killed workers have left, and explains why one
+// could not be written.
 //
 // Beside each body is a lock file, which its owner holds from before the body exists until it is removed. The system frees the lock
 // when the owner dies, so a free lock proves that, also between containers, where process IDs prove nothing. The Python SDK uses the
@@ -51,11 +52,14 @@ func (n *Namer) Reserve() (*Reservation, error) {
 		return nil, err
 	}
 	hold(lock)
-	return &Reservation{Path: strings.TrimSuffix(lock.Name(), lockSuffix), lock: lock}, nil
+	r := &Reservation{Path: strings.TrimSuffix(lock.Name(), lockSuffix), lock: lock}
+	inUse.Store(r, nil)
+	return r, nil
 }
 
 // Remove removes whatever is at the path, and ends the reservation. It may be called again.
 func (r *Reservation) Remove() error {
+	defer inUse.Delete(r)
 	if err := os.RemoveAll(r.Path); err != nil {
 		return err
 	}
