@@ -3,7 +3,9 @@ package target
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
@@ -14,6 +16,28 @@ import (
 // Command runs a program for a batch. If response is nil or b.OutputIsResult is set, the batch has one message, and input is its
 // whole body. Otherwise input is an SQS event. The program's output goes to response, unless that is nil.
 type Command func(ctx context.Context, b *trigger.Batch, input io.Reader, response io.Writer) error
+
+// ExcusedError is a failure of a Command that is the server's own, such as its stop. The delivery does not count.
+type ExcusedError struct {
+	Err error
+	// RetryAfter is the least delay before the next delivery.
+	RetryAfter time.Duration
+}
+
+// Error implements error.
+func (e *ExcusedError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
+func (e *ExcusedError) Unwrap() error { return e.Err }
+
+// commandFailure returns the result for the error of a Command.
+func commandFailure(ctx context.Context, err error) trigger.Result {
+	r := trigger.Result{Err: sanitize(ctx, err)}
+	if excused, ok := errors.AsType[*ExcusedError](err); ok {
+		r.Throttled, r.RetryAfter = true, excused.RetryAfter
+	}
+	return r
+}
 
 type command struct {
 	o       *Options
@@ -41,7 +65,7 @@ func (c *command) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 			case response.overflowed: // the command may have ignored the broken pipe, or died of it
 				return trigger.Result{Err: errResponseTooLarge}
 			case err != nil:
-				return trigger.Result{Err: sanitize(ctx, err)}
+				return commandFailure(ctx, err)
 			}
 			return e.parseResponse(response.data)
 		})
@@ -61,10 +85,12 @@ func (c *command) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	case failure.Err != nil && ctx.Err() != nil:
 		failure = trigger.Result{Err: sanitize(ctx, ctx.Err())}
 	case failure.Err != nil:
+	case errors.As(err, new(*ExcusedError)):
+		failure = commandFailure(ctx, err)
 	case c.result && (err == nil || result.Err() != nil): // the command may have died of the broken pipe
 		return trigger.Result{Results: []trigger.MessageResult{{Output: result, Headers: traceHeaders(SharedTrace(b.Messages)), Err: result.Err()}}}
 	case err != nil:
-		failure.Err = sanitize(ctx, err)
+		failure = commandFailure(ctx, err)
 	}
 	if c.result {
 		result.Close()

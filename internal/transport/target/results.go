@@ -12,7 +12,7 @@ import (
 
 // The errors of results quote nothing from the response, because they become the reasons of dead letters.
 var (
-	errResultFields    = errors.New("an entry of spillwayResults may have only the strings itemIdentifier, body, bodyBase64 and object, " +
+	errResultFields = errors.New("an entry of spillwayResults may have only the strings itemIdentifier, body, bodyBase64 and object, " +
 		"and headers with strings as values")
 	errResultBodies  = errors.New("an entry of spillwayResults may have only one of body, bodyBase64 and object")
 	errResultBase64  = errors.New("bodyBase64 in spillwayResults is not standard base64")

@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -78,7 +79,8 @@ message, else false), _CREATED_AT, _SIZE, _CONTENT_TYPE, _HEADERS (JSON) and SPI
 TRACEPARENT and TRACESTATE hold the message's trace context, if any.
 Exit code 0 acknowledges the message. Any other exit code releases it, with the last line of standard error as
 the reason, ignoring stack traces. Ctrl-C, SIGTERM and SIGHUP let running commands finish, and a second signal
-stops them. A command has no time limit unless you add one, as in --exec 'timeout 60 ./charge'.
+stops them. After the first signal, the file that SPILLWAY_STOPPING_FILE names exists, and a failure costs no attempt.
+A command has no time limit unless you add one, as in --exec 'timeout 60 ./charge'.
 
 With --result, the standard output of a command that succeeds, up to 5 GiB, is stored in the subscription's result topic.
 On a job queue, a command can report progress and is ended by a cancel; see "spillway job-queue work".
@@ -205,6 +207,7 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 	stats := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: env.Reporter("message", s.Endpoint)}
 	stats.showSource = len(sources) > 1
 	stats.useBackoff = f.useBackoff
+	stats.notify = env.Notify
 	app.CatchBrokenPipe() // a reader that exits early, such as `head`, must not kill the process with open claims
 	running, stop := context.WithCancel(ctx)
 	defer stop()
@@ -236,6 +239,9 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 	}
 	err = consumer.Run(running, stats.message)
 	waitForNotices()
+	if _, ok := errors.AsType[*client.TempFolderError](err); ok {
+		err = errors.New(err.Error()) // the exit code of a missing file would suggest a missing queue
+	}
 	if err = cmp.Or(p.truncation(), err); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || stats.done.Load() < f.max) {
 		stats.unreadable, err = checkRemaining(ctx, env, s, sources, f.quiet)
 	}
@@ -371,6 +377,7 @@ type consumeStats struct {
 	checksum   bool
 	showSource bool // there are several subscriptions
 	report     *app.Reporter
+	notify     func(format string, args ...any)
 
 	start       time.Time
 	elapsed     atomic.Int64 // nanoseconds until the last message was settled, excluding the final wait
@@ -468,6 +475,9 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 		s.forgetFailure(m)
 		return
 	}
+	if s.givesBack(m, err, exited) {
+		return
+	}
 	if err != nil {
 		s.fail(m)
 		var retry *client.RetryError
@@ -497,6 +507,26 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 	if summed {
 		s.sum.Merge(sum.(digest.Sum)) //nolint:forcetypeassert // the map holds nothing else
 	}
+}
+
+// givesBack reports whether a failure is the worker's, and so costs its message no attempt. It then says so.
+func (s *consumeStats) givesBack(m *client.Received, err error, exited *exec.ExitError) bool {
+	if folder, ok := errors.AsType[*client.TempFolderError](err); ok && folder.Verdict != tempbody.NeverFits {
+		if folder.Verdict == tempbody.Crowded { // the run ends with any other
+			s.notify("message %s is given back: %v", m.ID, folder)
+		}
+		return true
+	}
+	select {
+	case <-m.Stopping():
+	default:
+		return false
+	}
+	if exited == nil || errors.Is(err, client.ErrClaimLost) {
+		return false
+	}
+	s.notify("message %s is given back, because its command has ended during the stop: %v", m.ID, exited)
+	return true
 }
 
 // maxFailing limits the size of consumeStats.failing, and so the memory of a command that runs for months.

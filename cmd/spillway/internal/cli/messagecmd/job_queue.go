@@ -169,7 +169,8 @@ The worker waits for jobs until it is interrupted. The command gets the body and
 If it exits with 0, its standard output is the job's result. Otherwise the job is retried after the queue's backoff.
 
 The command reports progress with "spillway job progress", and finds the last progress of an earlier attempt in SPILLWAY_PROGRESS.
-If its job is cancelled, its processes get SIGTERM, and SIGKILL 2 seconds later.`
+If its job is cancelled, its processes get SIGTERM, and SIGKILL 2 seconds later.
+Once the worker is stopping, the file that SPILLWAY_STOPPING_FILE names exists, and a failure costs no attempt.`
 	c.Example = `  spillway job-queue work videos --workers 4 --input file --exec 'ffmpeg -i "$SPILLWAY_BODY_FILE" -f webm -'`
 	fs := c.Flags()
 	f.registerCommand(fs)

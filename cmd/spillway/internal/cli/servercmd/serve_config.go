@@ -324,7 +324,7 @@ func (f *targetFlags) options(ctx context.Context, env *app.Env, serving *Server
 		}
 		c := &command.Command{
 			Shell: app.Shell(), Line: line, Environ: environ, Stdout: env.Stdout, Stderr: terminal.Unfiltered(env.Stderr), Watchdog: env.Watchdog,
-			API: func() *client.Client { return f.api },
+			API: func() *client.Client { return f.api }, Stopping: ctx.Done(),
 		}
 		o.Commands[name], all = c.Deliver, append(all, c)
 	}

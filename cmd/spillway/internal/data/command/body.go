@@ -3,6 +3,7 @@ package command
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -10,7 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/lib/spool"
 	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
@@ -28,12 +28,17 @@ func (c *Command) Handle(ctx context.Context, m *client.Received, body io.Reader
 // removed when the command has exited.
 func (c *Command) HandleFile(ctx context.Context, m *client.Received) error {
 	dir, err := c.createTempDir()
-	if err != nil {
-		return fmt.Errorf("create a file in the temporary folder (%s): %w", osfile.TempDirVariable, err)
+	switch {
+	case errors.Is(err, context.Canceled):
+		return err
+	case err != nil:
+		return tempbody.Diagnose(err, m.Size)
 	}
 	defer c.removeTempDir(dir)
 	path := filepath.Join(dir.Path, "body")
-	if err := m.Save(ctx, path); err != nil {
+	if err := m.Save(ctx, path); tempbody.IsAbout(err, dir.Path) {
+		return tempbody.Diagnose(err, m.Size)
+	} else if err != nil {
 		return FetchError(err)
 	}
 	return c.handle(ctx, m, strings.NewReader(""), "SPILLWAY_BODY_FILE="+path)
@@ -61,11 +66,11 @@ func (c *Command) handle(ctx context.Context, m *client.Received, stdin io.Reade
 		}
 	}
 	if !c.Result {
-		return withReason(c.runJob(ctx, j, env, stdin, c.Stdout, false))
+		return withReason(c.runJob(ctx, j, m.Stopping(), env, stdin, c.Stdout, false))
 	}
 	output := NewResultBuffer()
 	defer output.Close()
-	err := withReason(c.runJob(ctx, j, env, stdin, output, false))
+	err := withReason(c.runJob(ctx, j, m.Stopping(), env, stdin, output, false))
 	switch {
 	case output.Err() != nil: // the command may have ignored the broken pipe, or died of it
 		return &client.ResultError{Err: output.Err()}

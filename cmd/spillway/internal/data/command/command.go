@@ -45,6 +45,10 @@ type Command struct {
 	Watchdog *watchdog.Client
 	// API returns the client through which Deliver stores the progress of jobs.
 	API func() *client.Client
+	// Stopping, unless nil, is closed when the server that calls Deliver begins to stop.
+	Stopping <-chan struct{}
+
+	crowding tempbody.Crowding[queue.MessageID] // of Deliver
 
 	// outputWait, if not zero, replaces killDelay, stderrWait and stderrWaitOnFailure. Tests set it so that a busy machine
 	// cannot cut the output short.
@@ -53,7 +57,7 @@ type Command struct {
 	mu         sync.Mutex // guards the fields below
 	running    map[*os.Process]struct{}
 	tempNames  tempbody.Namer
-	tempDirs   []*tempbody.Reservation // hold the files of HandleFile and of progress
+	tempDirs   []*tempbody.Reservation // hold the files of running commands
 	terminated bool                    // set by Terminate; no new command may start
 }
 

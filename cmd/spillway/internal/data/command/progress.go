@@ -41,21 +41,27 @@ type job struct {
 	interval time.Duration
 }
 
-// runJob is run for a command that can report progress. j is nil outside a job queue.
-func (c *Command) runJob(ctx context.Context, j *job, env []string, input io.Reader, stdout io.Writer, maskStderr bool) (reason string, _ error) {
-	if j == nil {
-		return c.run(ctx, env, input, stdout, runOptions{maskStderr: maskStderr})
-	}
-	var path string // without a temporary folder, "spillway job progress" sends a request itself
+// runJob is run for a command that can see the stop of its worker, and report progress. j is nil outside a job queue.
+func (c *Command) runJob(
+	ctx context.Context, j *job, stopping <-chan struct{}, env []string, input io.Reader, stdout io.Writer, maskStderr bool,
+) (reason string, _ error) {
+	var stoppingPath, progressPath string // without a temporary folder, "spillway job progress" sends a request itself
 	if dir, err := c.createTempDir(); err == nil {
 		defer c.removeTempDir(dir)
-		path = filepath.Join(dir.Path, "progress")
-		defer j.relayProgress(path, c.Stderr)()
+		stoppingPath = filepath.Join(dir.Path, "stopping")
+		defer announceStop(stopping, stoppingPath)()
+		if j != nil {
+			progressPath = filepath.Join(dir.Path, "progress")
+			defer j.relayProgress(progressPath, c.Stderr)()
+		}
 	}
-	reference, _ := json.Marshal(j.reference) // strings always encode
 	// Empty values are set too, because inherited ones would belong to another job.
-	env = append(env, EnvJob+"="+string(reference), EnvProgressFile+"="+path, envProgress+"="+j.checkpoint)
-	return c.run(ctx, env, input, stdout, runOptions{maskStderr: maskStderr, endGroup: true})
+	env = append(env, envStoppingFile+"="+stoppingPath)
+	if j != nil {
+		reference, _ := json.Marshal(j.reference) // strings always encode
+		env = append(env, EnvJob+"="+string(reference), EnvProgressFile+"="+progressPath, envProgress+"="+j.checkpoint)
+	}
+	return c.run(ctx, env, input, stdout, runOptions{maskStderr: maskStderr, endGroup: j != nil})
 }
 
 // relayProgress reports the content of a file whenever that has changed, and for the last time in stop.

@@ -2,13 +2,13 @@ package command
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 )
 
 // stdin is the standard input of one command. The command sees its end only after the whole content.
@@ -37,15 +37,38 @@ func (s completeStdin) finish(context.Context, bool) error {
 func spoolStdin(content io.Reader) (stdin, error) {
 	f, err := osfile.CreateScratch("spillway-input-")
 	if err != nil {
-		return nil, fmt.Errorf("create the command's input in the temporary folder (%s): %w", osfile.TempDirVariable, err)
+		return nil, tempbody.Diagnose(err, 1)
 	}
-	if _, err = io.Copy(f, content); err == nil {
+	untrack := tempbody.Track(f)
+	size, err := io.Copy(f, content)
+	if err == nil {
 		_, err = f.Seek(0, io.SeekStart)
 	}
-	if err != nil {
-		return nil, errors.Join(FetchError(err), f.Close())
+	s := spooledStdin{completeStdin{f}, untrack}
+	if err == nil {
+		return s, nil
 	}
-	return completeStdin{f}, nil
+	s.close()
+	if tempbody.IsAbout(err, f.Name()) {
+		return nil, tempbody.Diagnose(err, size+1)
+	}
+	return nil, FetchError(err)
+}
+
+// spooledStdin is the result of spoolStdin.
+type spooledStdin struct {
+	completeStdin
+	untrack func()
+}
+
+func (s spooledStdin) finish(context.Context, bool) error {
+	s.close()
+	return nil
+}
+
+func (s spooledStdin) close() {
+	_ = s.f.Close()
+	s.untrack()
 }
 
 // FetchError describes a failure to get the body of a message.

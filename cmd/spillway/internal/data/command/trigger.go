@@ -5,12 +5,15 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"strconv"
 
 	"github.com/spillway-mq/spillway/internal/features/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/spool"
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -43,7 +46,21 @@ func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader
 			j = c.jobOfTrigger(ctx, b)
 		}
 	}
-	_, err := c.runJob(ctx, j, env, input, cmp.Or(response, c.Stdout), true)
+	excusedByStop, end := watchStop(ctx, c.Stopping)
+	defer end()
+	c.crowding.Begin()
+	_, err := c.runJob(ctx, j, c.Stopping, env, input, cmp.Or(response, c.Stdout), true)
+	if result, ok := response.(*spool.Buffer); ok {
+		err = cmp.Or(result.Err(), err) // the command may have ignored the broken pipe, or died of it
+	}
+	c.crowding.End(b.Messages[0].ID, err)
+	switch {
+	case tempbody.BlamesFolder(err):
+		_, _ = fmt.Fprintln(c.Stderr, "spillway: a trigger's message is given back:", err)
+		return &target.ExcusedError{Err: err, RetryAfter: tempbody.RetryDelay}
+	case err != nil && excusedByStop():
+		return &target.ExcusedError{Err: err}
+	}
 	return err
 }
 
