@@ -278,29 +278,32 @@ class Working(JobQueueSupport):
         self.assertEqual([p["value"] for ack in self.proxy.bodies("ack") for p in ack.get("progress", [])], ["unsent"])
         self.assertEqual([p["value"] for r in self.plain_extensions() for p in r.get("progress", [])], ["stored"])
 
-    async def test_ack_waits_for_an_older_value_that_is_in_flight(self) -> None:
+    async def test_older_value_in_flight_neither_delays_the_ack_nor_replaces_its_value(self) -> None:
         await self.open()
-        self.enterContext(patch("spillway._handling.progress.REPORT_TIMEOUT", 60))
-        job, arrived, acked, order = await self.submit(), Event(), Event(), []
+        self.enterContext(patch("spillway._handling.progress.REPORT_TIMEOUT", 600))
+        job, arrived, may_pass, has_passed = await self.submit(), Event(), Event(), Event()
+        self.addCleanup(may_pass.set)
 
-        def intercept(action: str, body: bytes) -> None:
-            if action == "extend" and b"older" in body:
-                arrived.set()
-                acked.wait(0.3)
-            if b"progress" in body:
-                order.append(action)
-            if action == "ack":
-                acked.set()
+        def relay(request: Any, body: bytes) -> Reply:  # noqa: ANN401
+            if b"older" not in body:
+                return request.ask_server(body)
+            arrived.set()
+            may_pass.wait()
+            reply = request.ask_server(body)
+            has_passed.set()
+            return reply
 
         async def handle(message: Message) -> None:
             message.progress("older")
             await self.until(arrived.is_set)
             message.progress("last")
 
-        self.proxy.intercept = intercept
+        self.proxy.relay = relay
         async with self.running(handle):
-            self.assertEqual((await self.own(job).wait(60)).progress, "last")
-        self.assertEqual(order, ["extend", "ack"])
+            await self.own(job).wait(60)
+            may_pass.set()
+            await self.until(has_passed.is_set)
+        self.assertEqual((await self.own(job).status()).progress, "last")
 
     async def test_extension_carries_progress_and_learns_of_a_cancel(self) -> None:
         await self.open()

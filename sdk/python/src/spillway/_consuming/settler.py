@@ -141,7 +141,7 @@ class Settler:
 
     def _send_request(self, action: str, deliveries: list[Delivery], fields: Json, timeout: float) -> Errors:
         request: Json = {"receipts": receipts_of(deliveries)} | fields
-        attached = self._attachments(deliveries) if action == "ack" else {}
+        attached = attachments_of(deliveries) if action == "ack" else {}
         call = Call("POST", f"{self._path}/{action}", request | attached, timeout=timeout)
         try:
             response, _ = run_blocking(self._client._attempt(call))
@@ -156,9 +156,10 @@ class Settler:
             return self._request(action, first, fields, timeout) | self._request(action, second, fields, timeout)
         return dict.fromkeys(deliveries, failure)
 
-    def _attachments(self, deliveries: list[Delivery]) -> Json:
-        results = results_of(deliveries)
-        return ({"results": results} if results else {}) | last_progress_fields(deliveries, self._cutoff)
+
+def attachments_of(deliveries: list[Delivery]) -> Json:
+    results = results_of(deliveries)
+    return ({"results": results} if results else {}) | last_progress_fields(deliveries)
 
 
 def group_releases(entries: list[tuple[Delivery, Release]]) -> dict[Release, list[Delivery]]:

@@ -35,7 +35,6 @@ class Reporter:
         self._sending = new_lock()  # held during a request with progress, so that no value overtakes a newer one
         self._lock = new_lock()  # guards the fields below
         self._unsent: Values = {}
-        self._in_flight: Values = {}
         self._has_thread = False
 
     def watch(self, deliveries: Sequence[Delivery]) -> None:
@@ -80,14 +79,6 @@ class Reporter:
             finally:
                 self._sending.release()
             time.sleep(delay)
-
-    def wait_for_older(self, deliveries: Sequence[Delivery], cutoff: float) -> None:
-        """Waits for a request whose value could overwrite the newer one that an ack is about to carry."""
-        in_flight = self._in_flight
-        if any(d in in_flight and d.progress not in (None, in_flight[d]) for d in deliveries):
-            timeout = max(min((cutoff - time.monotonic()) / 2, REPORT_TIMEOUT), 0)
-            if self._sending.acquire(timeout=timeout):
-                self._sending.release()
 
     def extend_with_progress(self, deliveries: list[Delivery], extend: Callable[[Json], Errors]) -> Errors:
         """Calls `extend` with the fields of the unsent progress, and returns its errors.
@@ -156,11 +147,9 @@ class Reporter:
                 self._send(list(dict.fromkeys([*values, *running])), values, REPORT_TIMEOUT)
 
     def _take(self, is_wanted: Callable[[Delivery], bool]) -> Values:
-        """The caller holds `_sending`, and sends the values."""
         with self._lock:
             taken = {delivery: self._unsent.pop(delivery) for delivery in list(self._unsent) if is_wanted(delivery)}
-            self._in_flight = {d: value for d, value in taken.items() if not (d.succeeded or d.job_cancelled)}
-            return self._in_flight
+        return {d: value for d, value in taken.items() if not (d.succeeded or d.job_cancelled)}
 
     def _send(self, deliveries: list[Delivery], values: Values, timeout: float) -> bool:
         """Makes one attempt, and returns whether a value remains. Lost claims are left to the next extension."""
@@ -183,7 +172,6 @@ class Reporter:
             return False
         failed = {d: value for d, value in values.items() if d in errors and not is_permanent(errors[d])}
         with self._lock:
-            self._in_flight = {}
             self._unsent = failed | self._unsent
             for delivery, value in values.items():
                 if delivery not in errors and delivery.progress == value and delivery not in self._unsent:
@@ -206,15 +194,8 @@ def flush_progress(deliveries: Sequence[Delivery], cutoff: float = math.inf) -> 
         reporter.flush(deliveries, cutoff)
 
 
-def wait_for_older(deliveries: Sequence[Delivery], cutoff: float) -> None:
-    """Works like `Reporter.wait_for_older`, as `flush_progress` does."""
-    if reporter := next((delivery.reporter for delivery in deliveries if delivery.reporter), None):
-        reporter.wait_for_older(deliveries, cutoff)
-
-
-def last_progress_fields(deliveries: list[Delivery], cutoff: float) -> Json:
-    """Returns the fields with which an ack carries the values that the server does not have. It may block."""
-    wait_for_older(deliveries, cutoff)
+def last_progress_fields(deliveries: list[Delivery]) -> Json:
+    """Returns the fields with which an ack carries the values that the server does not have."""
     return progress_fields(deliveries, {d: value for d in deliveries if (value := d.last_progress)})
 
 

@@ -2,7 +2,6 @@
 
 import json
 import time
-from functools import partial
 
 from .._api.base import log, names_in
 from .._bodies.sources import INLINE_BYTES
@@ -12,12 +11,10 @@ from .._handling.outcomes import (
     REASON_POSTPONED,
     Release,
 )
-from .._handling.progress import wait_for_older
 from .._handling.result_acks import REQUEST_BYTES, result_size
 from .._handling.results import EncodedResult, ResultEncoder
 from .._handling.workers import StoppedError
 from .._jobs.jobs import JobReference
-from .._runtime import start_or_call, wait_blocking, wait_in_loop
 from ..types import Json
 from .events import Record
 from .handler_calls import SET_ADDRESS, Deadline, HandlerCall
@@ -91,9 +88,6 @@ class BatchRun:
                 failed_keys.add(delivery.key)
             if not is_stopped:
                 releases.append((delivery, self._target._release_after(call, error)))
-        if any(delivery.reporter and delivery.last_progress for delivery in self.deliveries):
-            waiting = start_or_call(partial(wait_for_older, self.deliveries, self._deadline.ends))
-            await (wait_in_loop if self._target._is_async else wait_blocking)(waiting, None)
         response = {
             "batchItemFailures": [{"itemIdentifier": delivery.entry["id"]} for delivery in failed],
             "spillwayResults": self._results,
