@@ -138,7 +138,9 @@ func TestEachMessageOfALargeBatchKeepsItsOwnReason(t *testing.T) {
 	const n = 300
 	s := setup{sub: topics.SubscriptionConfig{MaxDeliveries: 5, DeadLetterTopic: "dead"}, trigger: trigger.Config{BatchSize: n}, awsLatency: true}
 	simulate(t, s, func(f *fixture) {
-		deliveries := f.releaseOnce(func(n int) *releaseOptions { return &releaseOptions{DeadLetter: true, Reason: fmt.Sprint("reason ", n)} })
+		deliveries := f.releaseOnce(func(n int) *releaseOptions {
+			return &releaseOptions{DeadLetter: true, Reason: fmt.Sprint("reason ", n)}
+		})
 		f.send(n)
 		f.runMinutes(2)
 		dead := f.deadReasons()

@@ -15,8 +15,8 @@ func (s *server) getMessageStatus(c *requestContext) error {
 		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts,
 		ClaimExpiresAt: wire.Time(m.ClaimExpires), NextAttemptAt: wire.Time(m.NextAttempt),
 		InFlightFor: m.InFlightFor.Seconds(), Overdue: m.Overdue, Behind: behindOf(&m.PendingMessage),
-		Consumer:    s.sys.Diagnose.ConsumersOf(c.Context(), c.topic, c.subscription, m.PendingMessage).NameOf(m.Consumer),
-		Outcome:     m.Outcome.Kind, OutcomeDetail: m.Outcome.Detail,
+		Consumer: s.sys.Diagnose.ConsumersOf(c.Context(), c.topic, c.subscription, m.PendingMessage).NameOf(m.Consumer),
+		Outcome:  m.Outcome.Kind, OutcomeDetail: m.Outcome.Detail,
 	}
 	if dead := m.Outcome.DeadLetter; dead != nil && c.visible().Covers(m.Outcome.DeadLetterTopic) {
 		out.DeadLetter = &wire.DeadLetterLocation{Topic: m.Outcome.DeadLetterTopic, ID: dead.ID.String(), MovedAt: wire.Time(dead.MovedAt)}

@@ -46,7 +46,9 @@ type copies struct {
 func onEachStore(t *testing.T, segments int, test func(*copies)) {
 	for name, open := range map[string]func(*teststore.Stores) system.Deps{
 		"memory": func(*teststore.Stores) system.Deps { return system.Deps{Profile: testsys.Profile(t)} },
-		"table":  func(s *teststore.Stores) system.Deps { return system.Deps{Meta: dynamotest.Open(s.T.(*testing.T)), Profile: system.Lambda()} },
+		"table": func(s *teststore.Stores) system.Deps {
+			return system.Deps{Meta: dynamotest.Open(s.T.(*testing.T)), Profile: system.Lambda()}
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			stores := teststore.New(t, teststore.Options{})
