@@ -76,7 +76,7 @@ func (s *Service) Backlog(
 	}
 	// The cursor was read after the head, and may be ahead of it.
 	ranges = slices.DeleteFunc(ranges, func(r unfinishedRange) bool { return r.state != stateClaimable || r.Lo >= b.End })
-	b.Oldest, err = oldestVisible(ctx, v, sub, ranges)
+	b.Oldest, err = s.oldestVisible(ctx, v, sub, ranges)
 	return b, err
 }
 
@@ -97,12 +97,15 @@ func (s *Service) TotalBacklog(ctx context.Context, m *catalog.Map, sub *record.
 	return total, err
 }
 
-// oldestVisible returns when the first message in ranges that matches the filter and has not expired became visible, or
+// oldestVisible returns when the first message in ranges that matches the filter, has not expired and is not cancelled became visible, or
 // 0 if there is none. If it runs out of reads, it uses a message that it has not examined.
-func oldestVisible(ctx context.Context, v *logview.View, sub *record.Subscription, ranges []unfinishedRange) (queue.Millis, error) {
+func (s *Service) oldestVisible(ctx context.Context, v *logview.View, sub *record.Subscription, ranges []unfinishedRange) (queue.Millis, error) {
 	counter := backlogCounter{view: v, reads: &readLimit{limit: backlogReads}, stopAtOldest: true, filter: sub.Filter.Headers}
 	if len(counter.filter) > 0 {
 		counter.reads.limit = cursors.MaxKeyReadAhead
+	}
+	if err := s.readCancelled(ctx, sub, &counter, ranges); err != nil {
+		return 0, err
 	}
 	if err := counter.count(ctx, ranges); err != nil || !counter.upperBound {
 		return counter.oldest, err

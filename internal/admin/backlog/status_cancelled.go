@@ -4,7 +4,7 @@ import (
 	"context"
 	"sort"
 
-	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -28,9 +28,7 @@ func (s *Service) readCancelled(ctx context.Context, sub *record.Subscription, c
 		if err != nil {
 			return err
 		}
-		for off := range marks.Confirmed.From(marks.First) {
-			c.cancelled = rangeset.Append(c.cancelled, record.OffsetRange{Lo: off, Hi: off + 1})
-		}
+		c.cancelled = cursors.AppendCancelled(c.cancelled, marks)
 		blocks++
 		if blocks%meta.MaxQueryLimit == 0 && !c.reads.take() {
 			c.upperBound = true
@@ -50,4 +48,13 @@ func (c *backlogCounter) cancelledIn(lo, hi queue.Offset) (n queue.Offset) {
 		n += min(r.Hi, hi) - max(r.Lo, lo)
 	}
 	return n
+}
+
+// endOfCancels returns where the cancelled jobs at the start of r end. Those in flight still count.
+func (c *backlogCounter) endOfCancels(r unfinishedRange) queue.Offset {
+	i := sort.Search(len(c.cancelled), func(i int) bool { return c.cancelled[i].Hi > r.Lo })
+	if r.state == stateInFlight || i == len(c.cancelled) || c.cancelled[i].Lo > r.Lo {
+		return r.Lo
+	}
+	return min(c.cancelled[i].Hi, r.Hi)
 }

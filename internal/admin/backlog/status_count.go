@@ -136,6 +136,10 @@ func (c *backlogCounter) count(ctx context.Context, ranges []unfinishedRange) er
 			r.Lo = max(r.Lo, c.view.Start)
 		}
 		for r.Lo = max(r.Lo, next); r.Lo < r.Hi; r.Lo = next {
+			if end := c.endOfCancels(r); end > r.Lo { // a long run of them must not use up the reads
+				next = end
+				continue
+			}
 			n, end, err := c.countPrefix(ctx, r)
 			if err != nil {
 				return err

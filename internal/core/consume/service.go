@@ -212,7 +212,7 @@ func New(d Deps) *Service {
 		d.Finished = func(*record.Subscription, int, int) {}
 	}
 	views := logview.New(logview.Deps{
-		Presigner: d.Presigner, Log: d.Log, Catalog: d.Catalog, Clock: d.Clock, Logger: d.Logger,
+		Meta: d.Meta, Presigner: d.Presigner, Log: d.Log, Catalog: d.Catalog, Clock: d.Clock, Logger: d.Logger,
 		MaxInlineBytes: d.MaxInlineBytes, HiddenScopes: d.HiddenScopes, Payloads: d.Payloads,
 		RecentHead: func(seg queue.SegmentID) *record.Head {
 			return recent[*record.Head](d.RecordCache, record.HeadKey(seg))

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -101,6 +102,14 @@ func (s *Store) MarksIn(ctx context.Context, sub *record.Subscription, seg queue
 	first := record.CancelMarksKey(sub, queue.MessageID{Segment: seg, Offset: r.Lo})
 	last := record.CancelMarksKey(sub, queue.MessageID{Segment: seg, Offset: r.Hi - 1})
 	return meta.Records[*record.CancelMarks](ctx, s.Meta, meta.Range{PK: first.PK, From: first.SK, To: meta.After(last.SK)})
+}
+
+// AppendCancelled appends the confirmed cancels of a block to those of earlier blocks.
+func AppendCancelled(dst []record.OffsetRange, marks *record.CancelMarks) []record.OffsetRange {
+	for off := range marks.Confirmed.From(marks.First) {
+		dst = rangeset.Append(dst, record.OffsetRange{Lo: off, Hi: off + 1})
+	}
+	return dst
 }
 
 // ErrCancelled is the error of GuardAgainstCancels.

@@ -248,6 +248,10 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 		}
 	}
 
+	if err := sc.View.LoadCancels(ctx, inRef); err != nil {
+		return r.Lo, err
+	}
+
 	bytes := loc.Ref.Bytes // unless perMessage, charged once for everything selected from the ref
 	off, cancelled := inRef.Lo, sc.View.CancelledIn(inRef)
 	for off < inRef.Hi && !sc.Finished() {

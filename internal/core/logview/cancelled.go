@@ -1,7 +1,10 @@
 package logview
 
 import (
+	"context"
+
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -25,6 +28,43 @@ func (s *Reader) NoteCancelled(marks *record.CancelMarks) {
 func (s *Reader) KnowsCancelsNear(sub *record.Subscription, job queue.MessageID) bool {
 	block := record.NewCancelMarks(sub, job)
 	return s.cancelled.Contains(cancelBlockID{block.Owner, block.Segment, block.First})
+}
+
+// marksReadAhead is how many further blocks LoadCancels reads once it has found cancels, which come in runs.
+const marksReadAhead = 32
+
+// LoadCancels makes CancelledIn complete for the messages of one ref, if the view's subscription is a job queue with a rate limit. Other
+// claims find cancels after their write, but these would have spent their tokens by then. It reads each block once.
+func (v *View) LoadCancels(ctx context.Context, r record.OffsetRange) error {
+	if v.marksRead == nil {
+		return nil
+	}
+	var blocks []queue.Offset
+	var keys []meta.Key
+	for first := r.Lo - r.Lo%record.CancelBlock; first < r.Hi && len(keys) < meta.MaxGetKeys; first += record.CancelBlock {
+		if v.marksRead[first] {
+			continue
+		}
+		if len(keys) == 0 && v.marksFound {
+			r.Hi += marksReadAhead * record.CancelBlock
+		}
+		blocks, keys = append(blocks, first), append(keys, (&record.CancelMarks{Owner: v.marksOwner, Segment: v.ID, First: first}).Key())
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	items, err := v.s.Meta.GetAll(ctx, keys)
+	if err != nil {
+		return err
+	}
+	for i, item := range items {
+		v.marksRead[blocks[i]] = true
+		if marks, ok := item.Record.(*record.CancelMarks); ok {
+			v.s.NoteCancelled(marks)
+			v.marksFound = true
+		}
+	}
+	return nil
 }
 
 // CancelledIn returns the messages of r that this process knows to be cancelled in the view's subscription.

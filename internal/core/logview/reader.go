@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -40,6 +41,7 @@ type Catalog interface {
 
 // Deps are the dependencies of a Reader. All are required.
 type Deps struct {
+	Meta      meta.Store
 	Presigner blob.Presigner
 	Log       *segment.Log
 	Catalog   Catalog

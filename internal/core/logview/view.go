@@ -37,6 +37,9 @@ type View struct {
 	hasReader bool
 	// marksOwner is set if the reader is a job queue, and owns its cancel marks.
 	marksOwner string
+	// marksRead is set if that queue has a rate limit. It has the blocks that LoadCancels has read, and marksFound says whether any had marks.
+	marksRead  map[queue.Offset]bool
+	marksFound bool
 
 	// Head is the segment's head as this topic sees it; nil until LoadHead has run.
 	Head *record.Head
@@ -85,6 +88,9 @@ func (v *View) ForSubscription(sub *record.Subscription) *View {
 	v.Start = max(v.Start, sub.Cut[v.ID])
 	if sub.JobQueue {
 		v.marksOwner = record.ResultIndexOwner(sub)
+		if sub.HasRateLimit() {
+			v.marksRead = make(map[queue.Offset]bool)
+		}
 	}
 	return v.ForReader(sub.Name)
 }

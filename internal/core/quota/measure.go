@@ -140,7 +140,7 @@ func (m *measurement) unfinishedBytes(ctx context.Context) (map[string]uint64, e
 		if !ok {
 			cur = cursors.Initial(at.sub, at.seg, m.views[at.seg.ID].Head)
 		}
-		bytes, err := m.bytesLeftIn(ctx, cur, at.sub.Cut[at.seg.ID])
+		bytes, err := m.bytesLeftIn(ctx, at.sub, cur)
 		if err != nil {
 			return nil, err
 		}
@@ -149,17 +149,45 @@ func (m *measurement) unfinishedBytes(ctx context.Context) (map[string]uint64, e
 	return totals, nil
 }
 
-// bytesLeftIn returns the size of the messages that a cursor has not finished, from an offset on.
-func (m *measurement) bytesLeftIn(ctx context.Context, cur *record.Cursor, from queue.Offset) (uint64, error) {
+// bytesLeftIn returns the size of the messages that a subscription has not finished in a cursor's segment.
+func (m *measurement) bytesLeftIn(ctx context.Context, sub *record.Subscription, cur *record.Cursor) (uint64, error) {
 	ranges := append(cursors.UnfinishedIn(cur), record.OffsetRange{Lo: cur.Next, Hi: queue.MaxOffset})
+	running := cursors.InLiveClaims(cur, m.now)
 	for leaf, err := range m.Cursors.AllLeaves(ctx, cur) {
 		if err != nil {
 			return 0, err
 		}
 		m.records++
 		ranges = append(ranges, cursors.UnfinishedIn(leaf)...)
+		running = append(running, cursors.InLiveClaims(leaf, m.now)...)
 	}
-	return m.bytesIn(ctx, cur.Segment, rangeset.Subtract(record.JoinRanges(ranges), []record.OffsetRange{{Hi: from}}))
+	ranges = rangeset.Subtract(record.JoinRanges(ranges), []record.OffsetRange{{Hi: sub.Cut[cur.Segment]}})
+	if len(ranges) == 0 {
+		return 0, nil
+	}
+	cancelled, err := m.cancelledFrom(ctx, sub, cur.Segment, ranges[0].Lo)
+	if err != nil {
+		return 0, err
+	}
+	return m.bytesIn(ctx, cur.Segment, rangeset.Subtract(ranges, rangeset.Subtract(cancelled, record.JoinRanges(running))))
+}
+
+// cancelledFrom returns the cancelled jobs of a job queue from an offset on. They stay in their cursor until a claim reaches them.
+func (m *measurement) cancelledFrom(
+	ctx context.Context, sub *record.Subscription, seg queue.SegmentID, from queue.Offset,
+) (cancelled []record.OffsetRange, _ error) {
+	end := m.views[seg].Head.Next
+	if !sub.JobQueue || from >= end {
+		return nil, nil
+	}
+	for marks, err := range m.Cursors.MarksIn(ctx, sub, seg, record.OffsetRange{Lo: from, Hi: end}) {
+		if err != nil {
+			return nil, err
+		}
+		m.records++
+		cancelled = cursors.AppendCancelled(cancelled, marks)
+	}
+	return cancelled, nil
 }
 
 // readHeads sets the views of the segments and updates their size indexes. It discards the indexes of other segments.
