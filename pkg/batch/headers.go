@@ -95,6 +95,36 @@ func (h Headers) IsName(dedupID []byte) bool {
 	return name == string(dedupID)
 }
 
+// Without returns h without a header. It does not change h.
+func (h Headers) Without(name string) Headers {
+	for rest := h; ; {
+		n, _, r, ok := rest.next()
+		if !ok {
+			return h
+		}
+		if string(n) == name {
+			return slices.Concat(h[:len(h)-len(rest)], r)
+		}
+		rest = r
+	}
+}
+
+// IsRedriven reports whether a redrive has made the message that became visible at the given time. The headers of a redrive count only
+// then, because an application may send a message again with all its headers.
+func (h Headers) IsRedriven(visible queue.Millis) bool {
+	at, ok := h.Get(queue.HeaderRedriveMoved)
+	return ok && at == visible.String()
+}
+
+// FirstJobID returns queue.HeaderJobID if the message is a retried job, and otherwise "". visible is as for IsRedriven.
+func (h Headers) FirstJobID(visible queue.Millis) string {
+	if !h.IsRedriven(visible) {
+		return ""
+	}
+	id, _ := h.Get(queue.HeaderJobID)
+	return id
+}
+
 // Map decodes the pairs into a new map. It returns nil if there are no headers.
 func (h Headers) Map() map[string]string {
 	if len(h) == 0 {

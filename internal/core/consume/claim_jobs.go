@@ -38,12 +38,12 @@ func (c *claimPass) checkJobs(ctx context.Context) error {
 		if offsets := pc.markedIn(records); len(offsets) > 0 {
 			marked = append(marked, pc.cut(offsets))
 		}
-		for job := range c.mayHaveProgress(pc) {
-			if value := records.Progress(job, c.now); value != nil {
+		for off, id := range c.mayHaveProgress(pc) {
+			if value := records.Progress(id, c.now); value != nil {
 				if pc.progress == nil {
 					pc.progress = make(map[queue.Offset][]byte)
 				}
-				pc.progress[job.Offset] = value
+				pc.progress[off] = value
 			}
 		}
 	}
@@ -75,27 +75,46 @@ func (c *claimPass) jobRecords() *cursors.JobRecords {
 			}
 			records.WantMarks(pc.seg.ID, part.OffsetRange)
 		}
-		for job := range c.mayHaveProgress(pc) {
-			records.WantProgress(job)
+		for _, id := range c.mayHaveProgress(pc) {
+			records.WantProgress(id)
 		}
 	}
 	return records
 }
 
-// mayHaveProgress yields the jobs of a claim that may have run before, whether or not that was counted.
-func (c *claimPass) mayHaveProgress(pc *plannedClaim) iter.Seq[queue.MessageID] {
-	return func(yield func(queue.MessageID) bool) {
+// mayHaveProgress yields the jobs of a claim that may have run before, whether or not that was counted, each with an ID under which its
+// progress may be stored. A retried job can come twice, and the later ID then has the newer value.
+func (c *claimPass) mayHaveProgress(pc *plannedClaim) iter.Seq2[queue.Offset, queue.MessageID] {
+	return func(yield func(queue.Offset, queue.MessageID) bool) {
 		if c.sub.Policy().Forwards { // the header would become a part of the copy
 			return
 		}
+		for i := range pc.runs {
+			if first, ok := firstIDOf(&pc.runs[i]); ok && !yield(pc.runs[i].Lo, first) {
+				return
+			}
+		}
 		for _, r := range pc.previousState() {
 			for off := r.Lo; off < min(r.Hi, pc.firstNew) && !cursors.IsDeferred(r); off++ {
-				if !yield(queue.MessageID{Segment: pc.seg.ID, Offset: off}) {
+				if !yield(off, queue.MessageID{Segment: pc.seg.ID, Offset: off}) {
 					return
 				}
 			}
 		}
 	}
+}
+
+// firstIDOf returns the ID that a retried job had at first. Such a job has a ref of its own.
+func firstIDOf(run *logview.Run) (_ queue.MessageID, retried bool) {
+	if run.Loc.Ref == nil {
+		return queue.MessageID{}, false
+	}
+	text := logview.FirstJobID(run.Loc.Ref)
+	if text == "" {
+		return queue.MessageID{}, false
+	}
+	id, err := queue.ParseMessageID(text)
+	return id, err == nil
 }
 
 // markedIn returns the claim's jobs whose cancels have been requested.

@@ -13,9 +13,14 @@ import (
 type Metadata struct {
 	Key     []byte
 	Headers batch.Headers
+	// FirstJobID is set if the message is a retried job.
+	FirstJobID string
 	// Err is the error of a store.
 	Err error
 }
+
+// FirstJobID returns the ID that a retried job had before its first retry, or "" if the ref is no retried job.
+func FirstJobID(ref *record.Ref) string { return batch.Headers(ref.Headers).FirstJobID(ref.Visible) }
 
 // ReadMetadata returns the Metadata of each message, and avoids reading large bodies. Unlike Find, it may use cached heads and pages.
 // It reads the index of each batch once, and those of different batches concurrently.
@@ -40,7 +45,7 @@ func (l *Locator) ReadMetadata(ctx context.Context, ids []queue.MessageID) []Met
 		case !found:
 			out[i].Err = err
 		case loc.Ref.Kind == record.RefPayload:
-			out[i] = Metadata{Key: loc.Ref.Key, Headers: loc.Ref.Headers}
+			out[i] = Metadata{Key: loc.Ref.Key, Headers: loc.Ref.Headers, FirstJobID: FirstJobID(loc.Ref)}
 		default:
 			first := queue.MessageID{Segment: id.Segment, Offset: loc.Offset}
 			if _, ok := groupOf[first]; !ok {
@@ -85,7 +90,7 @@ func metadataIn(index *batch.Index, run *Run) (m Metadata) {
 		m = Metadata{Key: e.Key, Headers: e.Headers}
 	}
 	if overrides := batch.Headers(run.Loc.Ref.Headers); len(overrides) > 0 {
-		m.Headers = m.Headers.Merge(overrides.Map())
+		m.Headers, m.FirstJobID = m.Headers.Merge(overrides.Map()), FirstJobID(run.Loc.Ref)
 	}
 	return m
 }

@@ -173,6 +173,8 @@ func (msg *Message) RefHeaders(from Source, at queue.Millis) batch.Headers {
 		headers[queue.HeaderJobID] = msg.Continues.ID.String()
 	case msg.Continues == nil && msg.Redriven: // it becomes a new job
 		delete(headers, queue.HeaderJobID)
+	case !msg.Redriven && from.Subscription.ResultLookup > 0 && logview.FirstJobID(msg.Loc.Ref) == "":
+		delete(headers, queue.HeaderJobID) // an upload's sender has copied it, and a retry would take it for the job's own
 	}
 	for name := range remove {
 		delete(headers, name)

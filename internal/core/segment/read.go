@@ -291,16 +291,11 @@ func (l *Log) firstSince(ctx context.Context, head *record.Head, lowest queue.Of
 }
 
 // TargetSubscription returns the only subscription that a redriven message is meant for, or "" if the ref is for all.
-// The header only counts if the redrive time beside it matches the ref, because a consumer may produce the message
-// again with all its headers.
 func TargetSubscription(ref *record.Ref) string {
 	headers := batch.Headers(ref.Headers)
-	name, ok := headers.Get(queue.HeaderRedriveSubscription)
-	if !ok {
+	if !headers.IsRedriven(ref.Visible) {
 		return ""
 	}
-	if at, ok := headers.Get(queue.HeaderRedriveMoved); !ok || at != ref.Visible.String() {
-		return ""
-	}
+	name, _ := headers.Get(queue.HeaderRedriveSubscription)
 	return name
 }

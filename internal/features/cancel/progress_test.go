@@ -5,10 +5,15 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/lookup"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -48,6 +53,91 @@ func TestNextAttemptGetsTheLastProgress(t *testing.T) {
 				f.want("a report of the first attempt", []string{f.report(r[3], "4"), string(f.job(ids[3]).Progress)}, "[claim_lost 3]")
 				f.seek()
 				f.want("progress after a seek", progressOf(f.claim(4)), "[- - - -]")
+			})
+		})
+	}
+}
+
+// failAndRetry makes a running job a dead letter, and retries it.
+func (f *fixture) failAndRetry(id string, job wire.Delivered) {
+	f.t.Helper()
+	f.want("the rejection", f.reject(job.Receipt), "ok")
+	retried, _, err := f.Redrive.RetryJob(f.t.Context(), f.name, id)
+	f.want("the retry", []any{retried, err}, "[true <nil>]")
+}
+
+func TestRetryContinuesFromTheCheckpoint(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		id := f.submit(1, "k")[0]
+		job := f.claim(1)[0]
+		for _, step := range []struct{ report, want string }{{"1", "[1]"}, {"2", "[2]"}, {"", "[2]"}, {"3", "[3]"}} {
+			if step.report != "" {
+				f.want("the report", f.report(job.Receipt, step.report), "ok")
+			}
+			f.failAndRetry(id, job)
+			f.Restart()
+			jobs := f.claim(1)
+			f.want("the checkpoint", progressOf(jobs), step.want)
+			job = jobs[0]
+		}
+		f.want("the report", f.report(job.Receipt, "4"), "ok")
+		f.Advance(time.Minute)
+		f.want("the checkpoint of the next attempt", progressOf(append(f.claim(1), f.claim(1)...)), "[4]")
+	})
+}
+
+func TestSecondRetryKeepsTheCheckpointUnderFaults(t *testing.T) {
+	eachFault(t, settings{}, func(f *fixture, plan *fault.Plan) {
+		id := f.submit(1, "")[0]
+		f.failAndRetry(id, f.claim(1)[0])
+		receipt := f.claim(1)[0].Receipt
+		f.want("the report and the rejection", []string{f.report(receipt, "2"), f.reject(receipt)}, "[ok ok]")
+		_, _, _ = f.faulty(plan).Redrive.RetryJob(f.t.Context(), f.name, id) // the repeat completes it
+		_, _, err := f.Redrive.RetryJob(f.t.Context(), f.name, id)
+		f.Must(err)
+		f.want("the checkpoint", progressOf(f.claim(2)), "[2]")
+	})
+}
+
+func TestCopiedHeadersHaveNoEffect(t *testing.T) {
+	for name, send := range map[string]func(*fixture, map[string]string){
+		"in a batch": func(f *fixture, headers map[string]string) {
+			f.send(produce.Message{Body: []byte("x"), Headers: headers})
+		},
+		"in an upload": func(f *fixture, headers map[string]string) {
+			object, err := f.Produce.PutUpload(f.t.Context(), f.Topic(f.name), strings.NewReader("x"), blob.Expected{Size: 1})
+			f.Must(err)
+			f.Must(f.Produce.References(f.t.Context(), produce.ReferencesRequest{
+				Topic: f.name, References: []produce.Reference{{Object: object, Headers: headers}},
+			}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, settings{}, func(f *fixture) {
+				parent := f.submit(1, "")[0]
+				first := f.claim(1)[0]
+				f.want("the report", f.report(first.Receipt, "400"), "ok")
+				f.failAndRetry(parent, first)
+				headers := f.claim(1)[0].Headers.Merge(map[string]string{"trace": "kept"}).Map()
+				f.want("the parent's headers", []string{headers[queue.HeaderProgress], headers[queue.HeaderJobID]}, []string{"400", parent})
+				f.Advance(time.Second)
+				send(f, headers)
+				send(f, headers)
+
+				jobs := f.claim(2)
+				f.want("the checkpoints and another header", []any{progressOf(jobs), jobs[0].Headers.Map()["trace"]}, "[[- -] kept]")
+				firstIDOfResult := func(id string, job wire.Delivered) string {
+					f.want("the ack", f.succeed(job.Receipt), "ok")
+					outcome, err := f.Lookup.Get(f.t.Context(), lookup.Request{ResultTopic: f.name + wire.ResultsSuffix, Topic: f.name, Subscription: workers, ID: id})
+					f.Must(err)
+					return f.messagesOf(consume.Claimed{Deliveries: []logview.Delivery{*outcome.Result}})[0].Headers.Map()[queue.HeaderJobID]
+				}
+				f.want("the first ID in the result", firstIDOfResult(jobs[0].ID.String(), jobs[0]), "")
+
+				id := jobs[1].ID.String()
+				f.failAndRetry(id, jobs[1])
+				jobs = f.claim(1)
+				f.want("the checkpoint and first ID after a retry", []any{progressOf(jobs), firstIDOfResult(id, jobs[0])}, []any{"[-]", id})
 			})
 		})
 	}

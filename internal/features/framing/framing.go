@@ -33,6 +33,7 @@ func FromDelivery(d *logview.Delivery) *wire.Frame {
 	if d.Claim != (queue.ClaimID{}) {
 		f.Claimed, f.Claim, f.Attempt, f.ClaimExpires = true, d.Claim, d.Attempt, d.ClaimExpires
 		f.LastAttempt, f.RunAlone = d.LastAttempt, d.RunAlone
+		f.Headers = f.Headers.Without(queue.HeaderProgress) // an upload's sender may have copied it
 	}
 	if d.Progress != nil {
 		f.Headers = f.Headers.Merge(map[string]string{queue.HeaderProgress: asciiJSON(d.Progress)})

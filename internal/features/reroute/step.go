@@ -362,6 +362,9 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 	var msgs []move.Message
 	for _, group := range t.byTopic {
 		t.prefetch(ctx, group.msgs)
+		if err := s.Mover.KeepProgress(ctx, group.msgs); err != nil {
+			return err
+		}
 		at := s.Clock.Millis()
 		groupAppends, groupKeep, err := s.Mover.Ops(ctx, from, group.msgs, group.to, at)
 		if err != nil {

@@ -77,14 +77,9 @@ type Job struct {
 }
 
 // NewJob returns what the result of a message inherits.
-func NewJob(key []byte, headers batch.Headers) *Job {
+func NewJob(key []byte, headers batch.Headers, firstID string) *Job {
 	parent, _ := headers.Get(tracecontext.HeaderParent)
-	job := &Job{Key: key, Hops: HopsOf(headers), TraceParent: tracecontext.Parse(parent, "").Parent}
-	// In a pipeline, a job is the result of an earlier step, and can have the header of that step's job.
-	if _, redriven := headers.Get(queue.HeaderRedriveMoved); redriven {
-		job.FirstID, _ = headers.Get(queue.HeaderJobID)
-	}
-	return job
+	return &Job{Key: key, Hops: HopsOf(headers), FirstID: firstID, TraceParent: tracecontext.Parse(parent, "").Parent}
 }
 
 // HopsOf returns the hop count in a message's headers. An invalid number counts as 0.
@@ -111,6 +106,7 @@ func (r *Result) message(source *catalog.Map, sub *record.Subscription) produce.
 	headers[queue.HeaderResultSubscription] = sub.Name
 	headers[queue.HeaderResultSourceID] = r.JobID().String()
 	headers[queue.HeaderHops] = strconv.Itoa(r.Job.Hops + 1)
+	delete(headers, queue.HeaderJobID) // the handler may have copied it from another job
 	if r.Job.FirstID != "" {
 		headers[queue.HeaderJobID] = r.Job.FirstID
 	}

@@ -128,7 +128,8 @@ func (w *resultWriter) prepare(ctx context.Context) (todo []*pendingResult) {
 		}
 		m := &w.messages[r.Index]
 		p := &pendingResult{index: r.Index, output: r.Output, ack: result.Result{
-			Receipt: m.Receipt, Body: r.Body, Object: r.Object, Headers: r.Headers, Job: result.NewJob(m.Key, m.Headers),
+			Receipt: m.Receipt, Body: r.Body, Object: r.Object, Headers: r.Headers,
+			Job: result.NewJob(m.Key, m.Headers, m.Headers.FirstJobID(m.Visible)),
 		}}
 		err := cmp.Or(r.Err, p.readSmallOutput())
 		if err == nil && w.keepsOrder && !p.isUpload() { // a refusal by the ack would come too late to stop the key's later results

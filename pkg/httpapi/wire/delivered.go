@@ -175,8 +175,11 @@ func (f *Frame) setRecord(d *Delivered, i int, e *batch.Entry, overrides map[str
 		d.Receipt.Lo, d.Receipt.Hi = d.ID.Offset, d.ID.Offset+1
 	}
 	d.Slot, d.Key, d.Headers, d.DedupID, d.Body = e.Slot, e.Key, e.Headers, e.DedupID, nil
+	if f.Claimed { // a job's own header would pass for a checkpoint
+		d.Headers = d.Headers.Without(queue.HeaderProgress)
+	}
 	if len(overrides) > 0 {
-		d.Headers = e.Headers.Merge(overrides)
+		d.Headers = d.Headers.Merge(overrides)
 	}
 	d.Record, d.BodyLen, d.BodyCRC, d.HasCRC = i, e.BodyLen, e.BodyCRC, true
 	d.BodyPos = int64(h.PrefixLen()) + e.BodyPos
