@@ -64,12 +64,12 @@ func (f *Trigger) Config(env Environment) (c client.TriggerConfig, err error) {
 }
 
 // Set creates or replaces a subscription's trigger. Unless --result is given, a command for single jobs of a job queue stores its
-// output, as with `job-queue work`. A backfill's does not, as with `backfill run`.
+// output, as with `job-queue work`.
 func (f *Trigger) Set(ctx context.Context, c *client.Client, topic, subscription string, config client.TriggerConfig) (*client.Trigger, error) {
 	if config.Command != "" && config.BatchSize <= 1 && subscription == wire.JobQueueSubscription && !f.given("result") {
-		switch q, err := c.OpenJobQueue(ctx, topic, client.JobQueueConfig{}); {
+		switch _, err := c.OpenJobQueue(ctx, topic, client.JobQueueConfig{}); {
 		case err == nil:
-			config.Result = !q.Backfill
+			config.Result = true
 		case !errors.Is(err, client.ErrNotJobQueue) && !errors.Is(err, client.ErrTopicNotFound):
 			return nil, err
 		}

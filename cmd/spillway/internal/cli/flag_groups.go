@@ -30,7 +30,7 @@ func flagGroups() map[string][]flagGroup {
 	retries, limits, monitoring := settings(topics.GroupRetries), settings(topics.GroupLimits), settings(topics.GroupMonitoring)
 	scaling := flagGroup{title: topics.GroupScaling, flags: slices.Insert(resourceflag.GroupFlags(topics.GroupScaling), 1, "segments")}
 	backfill := []flagGroup{
-		{title: "Run the jobs here", flags: []string{"exec", "workers", "result", "input"}},
+		{title: "Run the jobs here", flags: []string{"exec", "workers", "input", "result", "no-result"}},
 		{title: "Run the jobs with a trigger", flags: []string{
 			"function", "webhook", "secret-file", "secret-env", "command", "batch", "window", "concurrency", "call-timeout", "mode", "job-timeout",
 		}},

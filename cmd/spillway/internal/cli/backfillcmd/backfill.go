@@ -24,10 +24,10 @@ import (
 func BackfillCommand(env *app.Env) *cobra.Command {
 	c := app.AsGroup(&cobra.Command{
 		Use: "backfill", Aliases: []string{"backfills"}, Short: "Run a file of jobs to its end, with results, progress and retries",
-		Example: `  spillway backfill run videos videos.txt --workers 4 --exec ./transcode --result
+		Example: `  spillway backfill run videos videos.txt --workers 4 --exec ./transcode
   spillway backfill results videos
   spillway backfill failures videos
-  spillway backfill retry videos --exec ./transcode --result
+  spillway backfill retry videos --exec ./transcode
   spillway backfill remove videos`,
 	})
 	c.AddCommand(

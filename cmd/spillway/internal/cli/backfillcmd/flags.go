@@ -20,12 +20,13 @@ import (
 
 // runFlags are the flags that run and retry share.
 type runFlags struct {
-	set            *pflag.FlagSet
-	workers        messagecmd.Workers
-	trigger        resourceflag.Trigger
-	subscription   resourceflag.Subscription
-	segments       int
-	result, noWait bool
+	set          *pflag.FlagSet
+	workers      messagecmd.Workers
+	trigger      resourceflag.Trigger
+	subscription resourceflag.Subscription
+	segments     int
+	// result is what --result says, which also requires a command. storesOutput says what happens.
+	result, noResult, noWait bool
 	app.ProgressFlags
 }
 
@@ -40,7 +41,8 @@ func (f *runFlags) register(c *cobra.Command) {
 	fs := c.Flags()
 	f.set = fs
 	f.workers.Register(fs)
-	fs.BoolVar(&f.result, "result", false, "store the standard output of --exec or --command as the job's result")
+	fs.BoolVar(&f.result, "result", false, "store the standard output of --exec or --command as the job's result, which is the default")
+	fs.BoolVar(&f.noResult, "no-result", false, "print the standard output of --exec or --command, instead of storing it")
 	fs.IntVar(&f.segments, "segments", 0, "number of segments of the jobs' topic, up to 32 (default: one for every 10,000 jobs, up to 16)")
 	fs.BoolVar(&f.noWait, "no-wait", false, "exit when all jobs are sent")
 	f.Register(c)
@@ -75,6 +77,9 @@ func (f *runFlags) register(c *cobra.Command) {
 	app.OnlyWith(c, "exec", "workers", "input")
 }
 
+// storesOutput reports whether what a command prints is its job's result. An ended backfill cannot run again, so that is the default.
+func (f *runFlags) storesOutput() bool { return !f.noResult && (f.result || !f.set.Changed("result")) }
+
 // plan says how to run a backfill. It comes from validated flags.
 type plan struct {
 	*runFlags
@@ -99,6 +104,8 @@ func (f *runFlags) plan(env *app.Env, name string) (*plan, error) {
 		return nil, exit.Usagef("--%s needs --function, --webhook or --command", triggerFlags()[misplaced])
 	case f.result && !f.workers.HasCommand() && f.trigger.Command == "":
 		return nil, exit.Usagef("--result needs --exec or --command; a function, webhook or worker returns its result itself")
+	case f.noResult && (f.result || !f.workers.HasCommand() && f.trigger.Command == ""):
+		return nil, exit.Usagef("--no-result needs --exec or --command, and cannot be used with --result")
 	case f.noWait && f.workers.HasCommand():
 		return nil, exit.Usagef("--no-wait cannot be used with --exec, whose commands run only while this program does")
 	case f.set.Changed("segments") && (f.segments < 1 || f.segments > backfill.MaxSegments):
@@ -109,7 +116,10 @@ func (f *runFlags) plan(env *app.Env, name string) (*plan, error) {
 		if err != nil {
 			return nil, err
 		}
-		config.Result = f.result
+		if config.Command != "" && config.BatchSize > 1 && f.storesOutput() && !f.result {
+			return nil, exit.Usagef("the output of a command for a --batch of jobs cannot be their results; add --no-result to do without them")
+		}
+		config.Result = config.Command != "" && f.storesOutput()
 		if _, err := trigger.Normalize(rest.TriggerConfig(&config)); err != nil {
 			return nil, f.trigger.FlagError(err)
 		}

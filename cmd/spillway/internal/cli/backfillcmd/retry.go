@@ -38,7 +38,7 @@ Pass --exec or --webhook again, because commands and secrets are not stored.
 
 As with "spillway backfill run", the same command resumes the retry, and never sends a job twice.`
 	c.Example = `  spillway backfill retry videos
-  spillway backfill retry videos videos-slow --exec ./transcode --result --max-deliveries 1`
+  spillway backfill retry videos videos-slow --exec ./transcode --max-deliveries 1`
 	f.register(c)
 	return c
 }

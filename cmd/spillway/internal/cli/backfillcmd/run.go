@@ -66,7 +66,7 @@ After an interruption, run the same command again, at any time and on any machin
 and refuses an input with other jobs. Several copies can run at once, and then share the work of --exec.
 
 The exit code is 0 if all jobs have succeeded, and 6 if some have failed, or were cancelled or removed.`
-	c.Example = `  spillway backfill run videos videos.txt --workers 4 --exec ./transcode --result
+	c.Example = `  spillway backfill run videos videos.txt --workers 4 --exec ./transcode
   spillway backfill run invoices invoices.csv --key id --function render-invoice --concurrency 200
   spillway backfill run users users.jsonl --key '$.id' --rate-limit 50/s --no-wait`
 	f.register(c)
@@ -147,9 +147,6 @@ func (p *plan) run(ctx context.Context, s *session, jobs *backfill.Jobs, resumed
 		s.env.Notify("resuming backfill %s: of %s, %s sent and %s finished", s.Name, render.Plural(s.Jobs, "job"),
 			units.Group(s.Jobs-status.NotSent), units.Group(status.Finished()))
 	}
-	if !p.result && (p.workers.HasCommand() || p.trigger.Command != "") {
-		s.env.Notify("the output of the commands is not stored; --result makes it the jobs' results")
-	}
 	if err := p.assignWorkers(ctx, s); err != nil {
 		notifyOfIncompleteSetup(s.env, s.Name)
 		return err
@@ -178,8 +175,8 @@ func (p *plan) run(ctx context.Context, s *session, jobs *backfill.Jobs, resumed
 // retryFlags returns the flags that a retry does not inherit. It has placeholders for the values, which may hold secrets.
 func (p *plan) retryFlags() string {
 	switch {
-	case p.workers.HasCommand() && p.result:
-		return " --exec COMMAND --result"
+	case p.workers.HasCommand() && !p.storesOutput():
+		return " --exec COMMAND --no-result"
 	case p.workers.HasCommand():
 		return " --exec COMMAND"
 	case p.target != nil && p.target.Webhook != nil:
@@ -235,7 +232,7 @@ func (p *plan) supervise(ctx context.Context, s *session, jobs *backfill.Jobs, f
 			stdout = s.env.Stderr
 		}
 		tasks.Go(func() {
-			if err := p.workers.Run(ctx, s.env, s.Name, backfill.Subscription, p.result, stdout); err != nil {
+			if err := p.workers.Run(ctx, s.env, s.Name, backfill.Subscription, p.storesOutput(), stdout); err != nil {
 				stop(err)
 			}
 		})

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/jobqueue"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -50,7 +51,7 @@ func (b *Backfill) outcomes(ctx context.Context, topic string, kind outcomeKind)
 		if errors.Is(err, client.ErrTopicNotFound) {
 			err = &queue.Error{Kind: queue.KindNotFound, Message: "topic " + topic + " was deleted, with the outcomes that backfill " + b.Name + " had stored there"}
 		}
-		var isOwn func(*client.Received) bool
+		var isOwn func(*client.Received) (bool, error)
 		if err == nil {
 			isOwn, err = b.outcomeFilter(ctx, t, kind)
 		}
@@ -59,11 +60,15 @@ func (b *Backfill) outcomes(ctx context.Context, topic string, kind outcomeKind)
 			return
 		}
 		for m, err := range readTopic(ctx, b.client, topic) {
+			own := false
+			if err == nil {
+				own, err = isOwn(m)
+			}
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			if subscription, _ := m.Header(kind.subscriptionHeader); subscription == Subscription && isOwn(m) && !yield(m, nil) {
+			if subscription, _ := m.Header(kind.subscriptionHeader); subscription == Subscription && own && !yield(m, nil) {
 				return
 			}
 		}
@@ -72,9 +77,9 @@ func (b *Backfill) outcomes(ctx context.Context, topic string, kind outcomeKind)
 
 // outcomeFilter recognizes the backfill's outcomes in a topic. That may be shared, also with an earlier backfill of the same name,
 // so they are recognized by the segment of their job. A restore replaces the segments, and leaves only the name and the time.
-func (b *Backfill) outcomeFilter(ctx context.Context, t *client.Topic, kind outcomeKind) (func(*client.Received) bool, error) {
-	if b.owns(t) && (kind.includesRetries || b.IsRestored()) { // a retry that has been removed leaves its results too
-		return func(*client.Received) bool { return true }, nil
+func (b *Backfill) outcomeFilter(ctx context.Context, t *client.Topic, kind outcomeKind) (func(*client.Received) (bool, error), error) {
+	if b.owns(t) && b.IsRestored() {
+		return func(*client.Received) (bool, error) { return true, nil }, nil
 	}
 	sources := []*Backfill{b}
 	if kind.includesRetries {
@@ -97,15 +102,38 @@ func (b *Backfill) outcomeFilter(ctx context.Context, t *client.Topic, kind outc
 			restored[source.Name] = source.topic.CreatedAt.Millis().Time()
 		}
 	}
-	return func(m *client.Received) bool {
+	strangers := make(map[string]bool)
+	return func(m *client.Received) (_ bool, err error) {
 		name, _ := m.Header(kind.topicHeader)
 		if created, ok := restored[name]; ok && !m.Visible.Before(created) {
-			return true
+			return true, nil
 		}
 		source, _ := m.Header(kind.idHeader)
-		id, err := queue.ParseMessageID(source)
-		return err == nil && own[id.Segment]
+		id, parseErr := queue.ParseMessageID(source)
+		isOwn := parseErr == nil && own[id.Segment]
+		if isOwn || !b.owns(t) || !kind.includesRetries {
+			return isOwn, nil
+		}
+		// A retry that has been removed leaves its results in the backfill's own topic.
+		if _, known := strangers[name]; !known {
+			strangers[name], err = b.isStranger(ctx, name)
+		}
+		return !strangers[name], err
 	}, nil
+}
+
+// isStranger reports whether a topic exists, and is neither the backfill's nor that of a retry.
+func (b *Backfill) isStranger(ctx context.Context, name string) (bool, error) {
+	t, err := b.client.GetTopic(ctx, name)
+	switch {
+	case errors.Is(err, client.ErrTopicNotFound):
+		return false, nil
+	case queue.Is(err, queue.KindDenied), queue.Is(err, queue.KindInvalid):
+		return true, nil
+	case err != nil:
+		return false, err
+	}
+	return t.ID != b.topic.ID && jobqueue.MarkOf(t).RetryOf == "", nil
 }
 
 // readTopic reads one segment after another, up to where each ended at the start. A client.Reader would interleave them

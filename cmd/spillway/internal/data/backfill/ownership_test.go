@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func (f *fixture) wantTopics(prefix string, want ...string) {
@@ -62,6 +64,37 @@ func TestRemoveDeletesOnlyWhatTheBackfillHasCreated(t *testing.T) {
 	wantConflict(t, first.Remove(ctx), "another one has its name")
 	f.must(f.open("again").Remove(ctx))
 	f.wantTopics("again", "again.results")
+}
+
+func TestResultsOfAnotherQueueAreNotTakenListedOrDeleted(t *testing.T) {
+	f, ctx := newFixture(t), t.Context()
+	jobs := f.jobs(numberedJobs(1)...)
+	into := func(topic string) client.SubscriptionConfig {
+		return client.SubscriptionConfig{ResultTopic: new(topic)}
+	}
+	f.must(send(ctx, f.client, "a", jobs, Options{}))
+	f.must(f.client.JobQueue(ctx, "queue", client.JobQueueConfig{}))
+	_, ofQueue := f.client.JobQueue(ctx, "b", client.JobQueueConfig{Subscription: into("a.results")})
+	for _, err := range []error{
+		ofQueue, send(ctx, f.client, "b", jobs, Options{Settings: into("a.results"), Warn: func(string) {}}),
+		send(ctx, f.client, "b", jobs, Options{Settings: into("queue.results"), Warn: func(string) {}}),
+	} {
+		if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), "belongs to another job queue") {
+			t.Errorf("got %v, want a refusal of the result topic", err)
+		}
+	}
+
+	// A subscription can still be given that topic, as a backfill could in earlier builds.
+	f.must(f.client.CreateTopic(ctx, "plain", client.TopicConfig{}))
+	f.must(f.client.CreateSubscription(ctx, "plain", Subscription, into("a.results")))
+	f.must(f.client.Produce(ctx, "plain", []client.Message{{Body: []byte("other")}}, client.Guard{}))
+	claimed, err := f.client.Claim(ctx, "plain", Subscription, client.ClaimOptions{})
+	f.must(err)
+	f.must(f.client.AckWithResults(ctx, "plain", Subscription, []client.ResultAck{{Receipt: claimed[0].Receipt, Result: client.JobResult{Body: []byte("other")}}}))
+	f.wantBodies("the results", f.open("a").Results(ctx, f.echo("a")), "job 0")
+	wantConflict(t, f.open("a").Remove(ctx), "subscription workers of topic plain stores its results in a.results")
+	f.must(f.client.DeleteSubscription(ctx, "plain", Subscription))
+	f.must(f.open("a").Remove(ctx))
 }
 
 func TestRemoveResumesAfterAKillInEachRequest(t *testing.T) {

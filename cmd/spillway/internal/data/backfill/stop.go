@@ -2,6 +2,7 @@ package backfill
 
 import (
 	"context"
+	"errors"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/jobqueue"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -52,6 +53,9 @@ func (b *Backfill) Remove(ctx context.Context) error {
 	if err := current.checkRetriesHaveEnded(ctx); err != nil {
 		return err
 	}
+	if err := current.checkResultsAreOwn(ctx); err != nil {
+		return err
+	}
 	if err := current.announce(ctx, catalog.BackfillRemoving); err != nil {
 		return err
 	}
@@ -72,6 +76,36 @@ func (b *Backfill) checkRetriesHaveEnded(ctx context.Context) error {
 		}
 		if !s.HasEnded() && (s.ResultTopic == b.Name+wire.ResultsSuffix || s.CompletionTopic == b.Name+wire.CompletionSuffix) {
 			return conflictf("the retry %s has not ended, and uses the topics of backfill %s; wait for it, or cancel or remove it first", retry.Name, b.Name)
+		}
+	}
+	return nil
+}
+
+// checkResultsAreOwn keeps a removal from deleting the results of another subscription.
+func (b *Backfill) checkResultsAreOwn(ctx context.Context) error {
+	name := b.Name + wire.ResultsSuffix
+	t, err := b.client.GetTopic(ctx, name)
+	if errors.Is(err, client.ErrTopicNotFound) || err == nil && !b.owns(t) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	list, err := b.client.Dependents(ctx, name)
+	if err != nil {
+		return err
+	}
+	for _, d := range list.Dependents {
+		if d.Kind != wire.DependentResultSource {
+			continue
+		}
+		stranger, err := b.isStranger(ctx, d.Topic)
+		if err != nil {
+			return err
+		}
+		if stranger {
+			return conflictf("subscription %s of topic %s stores its results in %s too; delete that subscription first, or rename %[3]s to keep it",
+				d.Name, d.Topic, name)
 		}
 	}
 	return nil
