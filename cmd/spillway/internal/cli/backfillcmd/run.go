@@ -71,7 +71,7 @@ The exit code is 0 if all jobs have succeeded, and 6 if some have failed, or wer
   spillway backfill run users users.jsonl --key '$.id' --rate-limit 50/s --no-wait`
 	f.register(c)
 	records.Register(c.Flags())
-	c.Flags().BoolVar(&skipDuplicates, "skip-duplicates", false, "omit jobs with the key, headers and body, or the dedup_id, of an earlier one")
+	c.Flags().BoolVar(&skipDuplicates, "skip-duplicates", false, "omit jobs with the key of an earlier one, and its dedup_id or else its headers and body")
 	return c
 }
 

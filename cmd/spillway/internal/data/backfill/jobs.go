@@ -34,7 +34,7 @@ const (
 // Jobs is a validated list of jobs. It keeps a copy of them, in a temporary file if they are large, so that the jobs that
 // are sent are exactly those of the checksum, even if their input is a stream or changes meanwhile.
 type Jobs struct {
-	// SkipDuplicates makes Add omit a job that has the dedup ID, or else the key, headers and body, of an earlier one.
+	// SkipDuplicates makes Add omit a job that has the key of an earlier one, and its dedup ID or else its headers and body.
 	SkipDuplicates bool
 	// Duplicates counts such jobs. Unless they are skipped, only repeats of the first maxCompared jobs are found.
 	Duplicates uint64
@@ -107,9 +107,9 @@ func (j *Jobs) Add(m client.Message) error {
 }
 
 // countDuplicate remembers a job, and reports whether it repeats an earlier one.
-func (j *Jobs) countDuplicate(dedupID []byte, identity content) bool {
-	if len(dedupID) > 0 {
-		identity = content{dedupID}
+func (j *Jobs) countDuplicate(next *job, identity content) bool {
+	if len(next.DedupID) > 0 {
+		identity = content{next.DedupID, {0}, next.Key} // a dedup ID has no NUL
 	}
 	var fingerprint [2]uint64
 	for i := range j.fingerprints {
@@ -129,7 +129,7 @@ func (j *Jobs) countDuplicate(dedupID []byte, identity content) bool {
 
 func (j *Jobs) add(next *job) error {
 	content := next.content(&j.fields)
-	if j.SkipDuplicates && j.countDuplicate(next.DedupID, content) {
+	if j.SkipDuplicates && j.countDuplicate(next, content) {
 		return nil
 	}
 	j.validator.Reset()
@@ -146,7 +146,7 @@ func (j *Jobs) add(next *job) error {
 		hashing.Go(func() { content.hash(j.sum) })
 	}
 	if !j.SkipDuplicates {
-		j.countDuplicate(next.DedupID, content)
+		j.countDuplicate(next, content)
 	}
 	if j.count%indexInterval == 0 {
 		j.index = append(j.index, j.encoded.Content().Size()+int64(j.writer.Buffered()))

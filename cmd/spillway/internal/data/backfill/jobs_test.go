@@ -115,12 +115,13 @@ func TestChecksumOfLargeJobsIsStable(t *testing.T) {
 }
 
 func TestDuplicatesAreCountedOrSkipped(t *testing.T) {
-	for skip, wantLen := range map[bool]uint64{false: 5, true: 3} {
+	for skip, wantLen := range map[bool]uint64{false: 6, true: 4} {
 		f := &fixture{T: t}
 		jobs := f.jobs()
 		jobs.SkipDuplicates = skip
 		for _, m := range []client.Message{
 			{Body: []byte("a")}, {Body: []byte("a")}, {Key: []byte("k"), Body: []byte("a")}, {Body: []byte("b"), DedupID: "1"}, {Body: []byte("c"), DedupID: "1"},
+			{Key: []byte("k"), Body: []byte("b"), DedupID: "1"},
 		} {
 			f.must(jobs.Add(m))
 		}
