@@ -1009,6 +1009,8 @@ paths:
       description: |
         Fails with `delayed_not_found` or `already_promoted` if no message of that name is waiting.
       parameters:
+        - $ref: "#/components/parameters/NameKey"
+        - $ref: "#/components/parameters/NameKeyBase64"
         - $ref: "#/components/parameters/BodyBytes"
       responses:
         "200":
@@ -1027,6 +1029,9 @@ paths:
         is never dropped as a duplicate, and keeps nothing of the old one. Its delay counts from now. A delay that the topic
         would ignore is `invalid_argument`, and so is one that outlasts the time to live. Send an
         `Idempotency-Key`, so that a retry does not schedule the message again.
+
+        In a job queue, each key has its own names, so the new job replaces the one with its key. Without a key, the request is
+        `invalid_argument` if several keys use the name.
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
       requestBody:
@@ -1053,6 +1058,8 @@ paths:
         `already_promoted` if no message of that name is waiting. Send an `Idempotency-Key`, so that a retry gets the result of the
         first attempt, and does not remove a newer message.
       parameters:
+        - $ref: "#/components/parameters/NameKey"
+        - $ref: "#/components/parameters/NameKeyBase64"
         - $ref: "#/components/parameters/IdempotencyKey"
       responses:
         "204":
@@ -2276,6 +2283,18 @@ components:
         Unless the body is an upload of its own, the server copies it first. If that takes more than 5 seconds, the error is
         `unavailable`, and the copy continues. The parameter cannot be combined with `body_bytes`.
       schema: { type: boolean }
+    NameKey:
+      name: key
+      in: query
+      description: |
+        The job's key in a job queue, where each key has its own names. Without it, the request is `invalid_argument` if several keys
+        use the name. Other topics refuse it.
+      schema: { type: string, minLength: 1 }
+    NameKeyBase64:
+      name: key_base64
+      in: query
+      description: Used instead of `key` if the bytes are not UTF-8.
+      schema: { type: string, minLength: 1 }
     BodyBytes:
       name: body_bytes
       in: query

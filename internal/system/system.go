@@ -343,7 +343,7 @@ func New(d Deps) *System {
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Disk: d.Disk, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
 		TuneForDynamoDB: d.Profile.TuneForDynamoDB, CacheWrites: d.Profile.CacheWrites, Router: d.Router, Quota: s.Quota,
-		Repeatable: d.Repeatable,
+		Repeatable: d.Repeatable, DelayedKey: s.Delay.WaitingKey,
 	})
 	if s.Consume.Handoff {
 		s.Produce.Handoff, s.Produce.HandoffInTransaction = s.Consume.Handoffs.ApplyAppend, s.Consume.Handoffs.TransactAppends

@@ -139,9 +139,9 @@ func Routes() []Route {
 		{"PATCH", delayed, produce, nil, producers, "editDelayed"},
 		{"DELETE", delayed, consume, nil, producers, "cancelDelayed"},
 		// The name is a query parameter, because gateways and proxies normalize slashes and dots in a path.
-		{"GET", topic + "/named", consume, []string{"name", "body_bytes"}, readers, "getNamed"},
+		{"GET", topic + "/named", consume, []string{"name", "key", "key_base64", "body_bytes"}, readers, "getNamed"},
 		{"PUT", topic + "/named", consume, []string{"name"}, producers, "replaceNamed"},
-		{"DELETE", topic + "/named", consume, []string{"name"}, producers, "cancelNamed"},
+		{"DELETE", topic + "/named", consume, []string{"name", "key", "key_base64"}, producers, "cancelNamed"},
 
 		{"PUT", jobQueue, consume, nil, admins, "createJobQueue"},
 		{"POST", jobQueue + "/open", consume, nil, clients, "openJobQueue"},

@@ -2,10 +2,11 @@ package compat
 
 import "fmt"
 
-// jobQueue leaves a job queue with a job in each state: the outcomes of the job index, a redrive, cancel marks, a cancelled claim and progress.
+// jobQueue leaves a job queue with a job in each state: the outcomes of the job index, a redrive, cancel marks, a cancelled claim, progress
+// and the dedup IDs of a key.
 func (s *scenario) jobQueue() {
 	const queue, workers = "/v1/topics/renders", "/v1/topics/renders/subscriptions/workers"
-	s.do("PUT "+queue+"/job-queue", `{"subscription":{"visibility_timeout":40000,"result_lookup":2592000}}`)
+	s.do("PUT "+queue+"/job-queue", `{"topic":{"dedup_window":604800},"subscription":{"visibility_timeout":40000,"result_lookup":2592000}}`)
 	var ids []string
 	submit := func(fields string) string {
 		sent := s.do("POST "+queue+"/messages", `{"messages":[{"key":"customer",`+fields+`}]}`).Results[0]
@@ -39,7 +40,14 @@ func (s *scenario) jobQueue() {
 	for _, job := range []string{running, submit(`"body":"cancelled in the backlog"`), submit(`"body":"cancelled early","delay":3600`)} {
 		s.do("POST "+job+"/cancel", "")
 	}
-	submit(`"body":"queued"`)
+	const queued, named, freed = `"body":"queued","dedup_id":"queued"`, `"body":"named","dedup_id":"named","delay":800000`, `"body":"freed","dedup_id":"freed"`
+	submit(queued)
+	submit(named)
+	s.do("POST "+submit(freed)+"/cancel", "")
+	s.record(
+		step{Do: "POST " + queue + "/messages", Body: `{"messages":[{"key":"customer",` + queued + `}]}`},
+		step{Do: "GET " + queue + "/named?name=named&key=customer"}, step{Do: "GET " + queue + "/named?name=named"},
+	)
 
 	lookups := []step{{Do: "GET " + queue + "/job-queue"}}
 	for _, id := range ids {

@@ -197,7 +197,7 @@ func (n *outboxNet) Take(ctx context.Context, token string, skip []string, _ int
 }
 
 // Finish implements outboxdb.Source.
-func (n *outboxNet) Finish(ctx context.Context, token string, sent []int64, rejected []outboxdb.Rejection) error {
+func (n *outboxNet) Finish(ctx context.Context, token string, sent []int64, rejected []outboxdb.Rejection, scopes map[int64]outboxdb.NameScope) error {
 	return n.update(ctx, "finish batch", token, func() {
 		if !n.state.Pending {
 			return

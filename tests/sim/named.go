@@ -178,14 +178,14 @@ func (n *namedJobs) cancelByName() bool {
 	r := new(n.newRequest(pick(n.workload, n.names)))
 	r.removes = true
 	return n.start(r, "cancel-named "+r.name.text, func(ctx context.Context, s *system.System) error {
-		return s.Named.Cancel(ctx, jobsTopic, r.name.text, "")
+		return s.Named.Cancel(ctx, jobsTopic, r.name.text, nil, "")
 	}, func(o *op) { n.checkCancellation(r, o) })
 }
 
 func (n *namedJobs) get() bool {
 	r := new(n.newRequest(pick(n.workload, n.names)))
 	return n.start(r, "get-named "+r.name.text, func(ctx context.Context, s *system.System) error {
-		_, err := s.Named.Get(ctx, jobsTopic, r.name.text, nil)
+		_, err := s.Named.Get(ctx, jobsTopic, r.name.text, nil, nil)
 		return err
 	}, func(o *op) { n.checkNotWaiting(r, o) })
 }

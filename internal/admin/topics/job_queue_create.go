@@ -137,6 +137,7 @@ func (p *jobQueuePlan) planQueue(ctx context.Context) error {
 	if p.queue.Map, p.segments, err = p.addTopic(ctx, p.name, id, config); err != nil {
 		return err
 	}
+	p.queue.Topic.NoteQueueWideDedupEnd(record.NoQueueWideDedup)
 	sub, err := p.planWorkers(ctx, workers)
 	if err != nil {
 		return err

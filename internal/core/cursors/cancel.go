@@ -313,7 +313,7 @@ func (c *blockCancel) confirm(ctx context.Context, cur *record.Cursor, jobs []*J
 			return cmp.Or(err, messages[i].Err)
 		}
 		update.Append(&step)
-		ops = append(ops, record.PutCancelledJob(sub, ids[i], record.JobDetails{Key: string(messages[i].Key), Attempts: attempts}, now, s.IDs))
+		ops = append(ops, record.PutCancelledJob(c.at.Map.Topic, sub, ids[i], record.JobDetails{Key: string(messages[i].Key), Attempts: attempts}, now, s.IDs))
 	}
 
 	err := c.commit(ctx, cur, update, ops)

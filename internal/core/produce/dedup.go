@@ -74,7 +74,7 @@ type dedupSource struct {
 
 func (d *deduplicator) source(pos int) dedupSource {
 	if d.sources == nil {
-		return dedupSource{d.plan.created, d.req.dedupRequestID}
+		return dedupSource{d.plan.created, d.requestID()}
 	}
 	return d.sources[pos]
 }
@@ -181,6 +181,9 @@ func (d *deduplicator) findDuplicates(ctx context.Context, waits int) (err error
 	if err == nil {
 		err = d.findCancelled(ctx)
 	}
+	if err == nil && d.topic.HoldsJobs() {
+		return d.findQueueWideDuplicates(ctx, waits)
+	}
 	if err != nil || !d.req.dedupBothScopes {
 		return err
 	}
@@ -231,12 +234,29 @@ func (d *deduplicator) findDuplicatesUnder(
 			}
 		}
 	}
-	return found, d.resolve(ctx, reserved, waits, true)
+	outcomes, err := d.outcomesOf(ctx, reserved, waits)
+	if err == nil && d.topic.HoldsJobs() {
+		err = d.omitFreedIDs(ctx, reserved, outcomes)
+	}
+	if err != nil {
+		return nil, err
+	}
+	d.setResults(ctx, reserved, outcomes, true)
+	return found, nil
 }
 
 // resolve sets the result of each pending message whose record names a successful commit. Messages whose commit was
 // aborted stay pending. asDuplicates says that the records are not those of this attempt's last round.
 func (d *deduplicator) resolve(ctx context.Context, records map[int]*record.Dedup, waits int, asDuplicates bool) error {
+	outcomes, err := d.outcomesOf(ctx, records, waits)
+	if err == nil {
+		d.setResults(ctx, records, outcomes, asDuplicates)
+	}
+	return err
+}
+
+// outcomesOf is awaitOutcomes for the commits in the records of the pending messages.
+func (d *deduplicator) outcomesOf(ctx context.Context, records map[int]*record.Dedup, waits int) (map[record.DedupCommit]*record.DedupOutcome, error) {
 	var commits []record.DedupCommit
 	seen := make(map[record.DedupCommit]bool)
 	for pos, pending := range d.pending {
@@ -244,10 +264,13 @@ func (d *deduplicator) resolve(ctx context.Context, records map[int]*record.Dedu
 			commits, seen[rec.Commit] = append(commits, rec.Commit), true
 		}
 	}
-	outcomes, err := d.awaitOutcomes(ctx, commits, waits)
-	if err != nil {
-		return err
-	}
+	return d.awaitOutcomes(ctx, commits, waits)
+}
+
+// setResults is the second half of resolve.
+func (d *deduplicator) setResults(
+	ctx context.Context, records map[int]*record.Dedup, outcomes map[record.DedupCommit]*record.DedupOutcome, asDuplicates bool,
+) {
 	entryErrors := make(map[queue.EntryID]error)
 	for pos, pending := range d.pending {
 		rec := records[pos]
@@ -262,7 +285,6 @@ func (d *deduplicator) resolve(ctx context.Context, records map[int]*record.Dedu
 		r := &d.plan.results[pos]
 		r.err, r.duplicate = entryErrors[rec.Entry], asDuplicates && r.dedupHash != "" && !d.isOwn(rec, pos)
 	}
-	return nil
 }
 
 // setStored sets the id and times of a message from its record. The record's commit begins at offset.

@@ -172,7 +172,7 @@ func mergeRequests(ctx context.Context, members []*dedupMember) (*deduplicator, 
 		req.messages = append(req.messages, m.messages...)
 		hashes = append(hashes, m.hashes...)
 		allSmall = allSmall && len(m.plan.object) <= queue.InlinePayloadBytes
-		source := dedupSource{now, m.req.dedupRequestID}
+		source := dedupSource{now, m.requestID()}
 		if m.plan.idempotent {
 			source.at = m.plan.created
 		}

@@ -49,13 +49,13 @@ func TestNameCoversTheMessagesOfEarlierWindows(t *testing.T) {
 			f.Advance(5 * time.Minute)
 		}
 		f.wantWaiting("q", 2)
-		f.Must(f.Named.Cancel(t.Context(), "q", "name", ""))
+		f.Must(f.Named.Cancel(t.Context(), "q", "name", nil, ""))
 		f.wantWaiting("q", 0)
 
 		forwarded := []produce.Message{{DedupID: "other", Published: f.Millis().Add(-2 * time.Minute)}, {DedupID: "other", Published: f.Millis()}}
 		f.Must(f.Produce.CommitAll(t.Context(), f.prepareEach(f.Produce, []string{"q"}, forwarded...)))
 		f.wantWaiting("q", 2)
-		f.Must(f.Named.Cancel(t.Context(), "q", "other", ""))
+		f.Must(f.Named.Cancel(t.Context(), "q", "other", nil, ""))
 		f.wantWaiting("q", 0)
 	})
 }
@@ -64,7 +64,7 @@ func TestRetryDoesNotRestoreACancelledMessage(t *testing.T) {
 	eachNamedTopic(t, func(t *testing.T, f *fixture) {
 		req := produce.Request{Topic: "q", Messages: []produce.Message{{DedupID: "name"}}, Idempotency: produce.Idempotency{ProducerID: "p", Sequence: 1}}
 		first := ids(f.mustProduce(req))
-		f.Must(f.Named.Cancel(t.Context(), "q", "name", ""))
+		f.Must(f.Named.Cancel(t.Context(), "q", "name", nil, ""))
 		for read := range 3 {
 			_, err := f.NewProcess(withRules(fault.Rule{Op: "get all", Nth: read + 1, Fault: fault.FailBefore})).TrySend(req)
 			teststore.WantCode(t, err, queue.CodeUnavailable)
@@ -85,7 +85,7 @@ func TestRetriedReplacementDoesNotUndoALaterOne(t *testing.T) {
 		for _, step := range []struct{ key, want string }{{"a", "a"}, {"b", "b"}, {"a", "b"}} {
 			f.Must(f.Named.Replace(t.Context(), "q", produce.Message{Body: []byte(step.key), DedupID: "name"}, step.key))
 			f.wantWaiting("q", 1)
-			if got, err := f.Named.Get(t.Context(), "q", "name", nil); err != nil || string(got.Body) != step.want {
+			if got, err := f.Named.Get(t.Context(), "q", "name", nil, nil); err != nil || string(got.Body) != step.want {
 				t.Errorf("after the replacement %s: got %q, %v; want %q", step.key, got.Body, err, step.want)
 			}
 		}

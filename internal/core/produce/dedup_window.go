@@ -40,7 +40,7 @@ func (d *deduplicator) inWindow(rec *record.Dedup, pos int) bool {
 	}
 }
 
-// isOwn reports whether a message's request was forwarded, and either the owner's or the sender's attempt of it wrote rec.
+// isOwn reports whether another attempt of a message's request is known to have written rec. See record.Dedup.RequestID.
 func (d *deduplicator) isOwn(rec *record.Dedup, pos int) bool {
 	return rec.RequestID != 0 && rec.RequestID == d.source(pos).requestID
 }

@@ -216,7 +216,7 @@ func (p planner) accept(pos int, t timing, warnings []Warning) {
 }
 
 // setDedupID records the dedup id of an accepted message. scope is the message's key if the id only applies to that
-// key.
+// key, as it always does in a job queue.
 func (p planner) setDedupID(pos int, rec *batch.Record, scope []byte) {
 	if len(rec.DedupID) == 0 {
 		return
@@ -232,6 +232,10 @@ func (p planner) setDedupID(pos int, rec *batch.Record, scope []byte) {
 		r.err = queue.Invalid("dedup_id", nil, "cannot be combined with %s on a topic with a dedup_window", fieldExpectedOffset)
 	default:
 		r.dedupHash, r.neverDuplicate, p.hasDedupIDs = record.DedupHash(rec.DedupID, scope), isCopy, true
+		if p.topic.HoldsJobs() {
+			r.queueWideHash, r.key = r.dedupHash, record.HashKey(rec.Key)
+			r.dedupHash = record.JobDedupHash(rec.DedupID, rec.Key)
+		}
 	}
 }
 

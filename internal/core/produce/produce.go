@@ -86,6 +86,8 @@ type Deps struct {
 	Disk *diskspace.Volume
 	// Quota refuses messages for a topic that is at its backlog limit.
 	Quota *quota.Service
+	// DelayedKey returns the key of a delayed message, if that is still waiting. Job queues need it.
+	DelayedKey func(context.Context, *catalog.Map, queue.DelayedID) (key string, waiting bool, _ error)
 	// Payloads says whether the store deletes expired payload records by itself.
 	Payloads record.PayloadExpiry
 	// CommitInterval is the shortest time between two group commits of a topic while three or more requests overlap.

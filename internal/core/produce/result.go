@@ -3,6 +3,7 @@ package produce
 import (
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -70,6 +71,9 @@ type messageResult struct {
 	// the original was found under it.
 	otherScopeHash string
 	otherScope     bool
+	// In a job queue, queueWideHash is the hash that the dedup id had before format 12, and key is the job's.
+	queueWideHash string
+	key           record.KeyHash
 }
 
 // setAppended records where a message was appended, and moves its times to those of the attempt that appended it.

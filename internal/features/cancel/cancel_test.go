@@ -108,7 +108,7 @@ func TestRoutesOfDelayedMessagesCancelJobs(t *testing.T) {
 		ids := f.send(delayed(""), delayed("named"), delayed("replaced"), expiring)
 		parsed, _ := queue.ParseDelayedID(ids[0])
 		f.Must(f.Delay.Cancel(f.t.Context(), f.name, parsed, ""))
-		f.Must(f.Named.Cancel(f.t.Context(), f.name, "named", ""))
+		f.Must(f.Named.Cancel(f.t.Context(), f.name, "named", nil, ""))
 		f.Must(f.Named.Replace(f.t.Context(), f.name, delayed("replaced"), ""))
 		for _, id := range ids[:3] {
 			f.want("state", f.job(id).State, wire.JobCancelled)

@@ -43,7 +43,7 @@ func (s *Service) cancel(ctx context.Context, m *catalog.Map, topic string, id q
 		if err != nil {
 			return nil, err
 		}
-		free, err := s.freeName(ctx, id, loc)
+		free, err := s.freeName(ctx, m, id, loc)
 		if err != nil {
 			return nil, err
 		}

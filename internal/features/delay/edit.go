@@ -159,7 +159,7 @@ func (s *Service) applyEdit(ctx context.Context, m *catalog.Map, id queue.Delaye
 	if err != nil {
 		return nil, err
 	}
-	extendName, err := s.extendName(ctx, id, loc, next.Visible)
+	extendName, err := s.extendName(ctx, m, id, loc, next.Visible)
 	if err != nil {
 		return nil, err
 	}

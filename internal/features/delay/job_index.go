@@ -37,6 +37,19 @@ func (s *Service) KeyOf(ctx context.Context, loc Location) (string, error) {
 	return string(entry.Key), nil
 }
 
+// WaitingKey is KeyOf for a message that may have left the index.
+func (s *Service) WaitingKey(ctx context.Context, m *catalog.Map, id queue.DelayedID) (key string, waiting bool, _ error) {
+	loc, err := s.Locate(ctx, m, id)
+	if IsGone(err) {
+		return "", false, nil
+	}
+	if err != nil {
+		return "", false, err
+	}
+	key, err = s.KeyOf(ctx, loc)
+	return key, true, err
+}
+
 // indexLifetime returns how long the records of a topic's promotions are needed, or 0 if it has no lookups.
 func indexLifetime(m *catalog.Map) (lifetime time.Duration) {
 	for _, sub := range m.Subscriptions {

@@ -3,6 +3,7 @@ package delay
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -12,8 +13,8 @@ import (
 // (docs/internals/idempotency.md#named-messages).
 
 // nameOf returns the dedup record that names the message id, which is at loc. It returns nil if there is none.
-func (s *Service) nameOf(ctx context.Context, id queue.DelayedID, loc Location) (*record.Dedup, meta.Version, error) {
-	keys, err := s.dedupKeys(ctx, loc)
+func (s *Service) nameOf(ctx context.Context, m *catalog.Map, id queue.DelayedID, loc Location) (*record.Dedup, meta.Version, error) {
+	keys, err := s.dedupKeys(ctx, m, loc)
 	var items []meta.Item
 	if len(keys) > 0 {
 		items, err = s.Meta.GetAll(ctx, keys)
@@ -30,7 +31,7 @@ func (s *Service) nameOf(ctx context.Context, id queue.DelayedID, loc Location) 
 }
 
 // dedupKeys returns the keys that the dedup record of the message at loc may have.
-func (s *Service) dedupKeys(ctx context.Context, loc Location) ([]meta.Key, error) {
+func (s *Service) dedupKeys(ctx context.Context, m *catalog.Map, loc Location) ([]meta.Key, error) {
 	topic, ref := loc.entry.Topic, loc.ref()
 	if hash := loc.entry.Advisory.Get(record.TagDedupHash); hash != "" {
 		return []meta.Key{record.DedupKey(topic, hash)}, nil
@@ -50,12 +51,15 @@ func (s *Service) dedupKeys(ctx context.Context, loc Location) ([]meta.Key, erro
 	if len(rec.Key) > 0 { // the message does not say whether its ID applies only to its key
 		keys = append(keys, record.DedupKey(topic, record.DedupHash(rec.DedupID, rec.Key)))
 	}
+	if m.HoldsJobs() {
+		keys = append(keys, record.DedupKey(topic, record.JobDedupHash(rec.DedupID, rec.Key)))
+	}
 	return keys, nil
 }
 
 // freeName returns the ops that take a cancelled message out of its dedup record.
-func (s *Service) freeName(ctx context.Context, id queue.DelayedID, loc Location) (ops []meta.Op, _ error) {
-	rec, version, err := s.nameOf(ctx, id, loc)
+func (s *Service) freeName(ctx context.Context, m *catalog.Map, id queue.DelayedID, loc Location) (ops []meta.Op, _ error) {
+	rec, version, err := s.nameOf(ctx, m, id, loc)
 	if rec == nil || err != nil {
 		return nil, err
 	}
@@ -67,11 +71,11 @@ func (s *Service) freeName(ctx context.Context, id queue.DelayedID, loc Location
 }
 
 // extendName returns the ops that keep the dedup record of an edited message until its new visible time.
-func (s *Service) extendName(ctx context.Context, id queue.DelayedID, loc Location, visible queue.Millis) ([]meta.Op, error) {
+func (s *Service) extendName(ctx context.Context, m *catalog.Map, id queue.DelayedID, loc Location, visible queue.Millis) ([]meta.Op, error) {
 	if visible <= loc.entry.Visible {
 		return nil, nil
 	}
-	rec, version, err := s.nameOf(ctx, id, loc)
+	rec, version, err := s.nameOf(ctx, m, id, loc)
 	if rec == nil || err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ func TestNameHeaderSurvivesAnEditIfThereIsRoom(t *testing.T) {
 		ctx, m := f.t.Context(), job("body", day)
 		wantHeaders := func(want map[string]string) {
 			f.t.Helper()
-			if got, err := f.Named.Get(ctx, topic, name, nil); err != nil || !maps.Equal(got.Headers, want) {
+			if got, err := f.Named.Get(ctx, topic, name, nil, nil); err != nil || !maps.Equal(got.Headers, want) {
 				f.t.Errorf("got the headers %v, %v; want %v", got.Headers, err, want)
 			}
 		}

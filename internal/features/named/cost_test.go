@@ -37,7 +37,7 @@ func TestStoreCalls(t *testing.T) {
 		wantCalls("a cancellation of nothing", "get dedup 1",
 			1, func() { _ = f.cancel() })
 		wantCalls("a cancellation of nothing, with a key", "get dedup 1, put attempt 1",
-			2, func() { _ = f.Named.Cancel(ctx, topic, name, "key") })
+			2, func() { _ = f.Named.Cancel(ctx, topic, name, nil, "key") })
 		var id queue.DelayedID
 		wantCalls("a first replacement", "check topic 1, get all dedup 1, put attempt 1, put dedup 1, put dedup outcome 1, put delayed 1, "+
 			"put payload 1, transact 1",

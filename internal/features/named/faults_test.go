@@ -70,7 +70,7 @@ func TestCancelUnderFaults(t *testing.T) {
 
 var cancellations = map[string]func(f *fixture, p *testsys.Process, id queue.DelayedID, key string) error{
 	"by name": func(f *fixture, p *testsys.Process, _ queue.DelayedID, key string) error {
-		return p.Named.Cancel(f.t.Context(), topic, name, key)
+		return p.Named.Cancel(f.t.Context(), topic, name, nil, key)
 	},
 	"by ID": func(f *fixture, p *testsys.Process, id queue.DelayedID, key string) error {
 		return p.Delay.Cancel(f.t.Context(), topic, id, key)
@@ -102,11 +102,11 @@ func TestRetriedCancellationSparesTheNextTopicOfItsName(t *testing.T) {
 	run(t, withWindow(0), func(f *fixture) {
 		ctx := f.t.Context()
 		f.replace(job("old", day), false)
-		f.Must(f.Named.Cancel(ctx, topic, name, "key"))
+		f.Must(f.Named.Cancel(ctx, topic, name, nil, "key"))
 		f.Must(f.Topics.Delete(ctx, topic))
 		f.CreateTopic(topic, withWindow(0))
 		f.replace(job("new", day), false)
-		f.Must(f.Named.Cancel(ctx, topic, name, "key"))
+		f.Must(f.Named.Cancel(ctx, topic, name, nil, "key"))
 		f.wantWaiting("new")
 	})
 }
@@ -182,9 +182,9 @@ func TestRaces(t *testing.T) {
 			return teststore.LastError(p.Named.Replace(f.t.Context(), topic, job(body, time.Hour), ""))
 		}
 	}
-	cancel := func(f *fixture, p *testsys.Process) error { return p.Named.Cancel(f.t.Context(), topic, name, "") }
+	cancel := func(f *fixture, p *testsys.Process) error { return p.Named.Cancel(f.t.Context(), topic, name, nil, "") }
 	get := func(f *fixture, p *testsys.Process) error {
-		return teststore.LastError(p.Named.Get(f.t.Context(), topic, name, nil))
+		return teststore.LastError(p.Named.Get(f.t.Context(), topic, name, nil, nil))
 	}
 	send := func(_ *fixture, p *testsys.Process) error {
 		return teststore.LastError(p.TrySend(produce.Request{Topic: topic, Messages: []produce.Message{job("sent", time.Hour)}}))

@@ -66,11 +66,11 @@ func (f *fixture) replace(m produce.Message, wantReplaced bool) named.Result {
 	return result
 }
 
-func (f *fixture) cancel() error { return f.Named.Cancel(f.t.Context(), topic, name, "") }
+func (f *fixture) cancel() error { return f.Named.Cancel(f.t.Context(), topic, name, nil, "") }
 
 func (f *fixture) wantWaiting(body string) {
 	f.t.Helper()
-	if msg, err := f.Named.Get(f.t.Context(), topic, name, nil); err != nil || string(msg.Body) != body || msg.DedupID != name {
+	if msg, err := f.Named.Get(f.t.Context(), topic, name, nil, nil); err != nil || string(msg.Body) != body || msg.DedupID != name {
 		f.t.Fatalf("Get: %.40q named %q, %v; want %.40q", msg.Body, msg.DedupID, err, body)
 	}
 }
@@ -78,7 +78,7 @@ func (f *fixture) wantWaiting(body string) {
 // wantCode checks that both Get and Cancel fail with code.
 func (f *fixture) wantCode(code queue.Code) {
 	f.t.Helper()
-	_, getErr := f.Named.Get(f.t.Context(), topic, name, nil)
+	_, getErr := f.Named.Get(f.t.Context(), topic, name, nil, nil)
 	for _, err := range []error{getErr, f.cancel()} {
 		if err == nil || queue.CodeOf(err) != code {
 			f.t.Fatalf("got %v, want %s", err, code)

@@ -56,25 +56,28 @@ type Service struct {
 // New returns a Service.
 func New(d Deps) *Service { return &Service{Deps: d, locks: keylock.New[meta.Key]()} }
 
-// Get returns the newest waiting message with a name. bodyBytes is as for delay.Service.GetPrefix.
+// Get returns the newest waiting message with a name. key is for job queues, and may be empty if only one key uses the name.
+// bodyBytes is as for delay.Service.GetPrefix.
 //
-// Errors: Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound or CodeTopicNotFound; Invalid for the name.
-func (s *Service) Get(ctx context.Context, topic, name string, bodyBytes *int) (msg delay.Message, _ error) {
-	m, err := s.open(ctx, topic, name)
+// Errors: Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound or CodeTopicNotFound; Invalid for the name or the key.
+func (s *Service) Get(ctx context.Context, topic, name string, key []byte, bodyBytes *int) (msg delay.Message, _ error) {
+	m, err := s.open(ctx, topic, name, key)
 	if err != nil {
 		return msg, err
 	}
 	err = meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() error {
-		st, err := s.read(ctx, m, name)
+		st, err := s.read(ctx, m, name, key)
 		if err != nil {
 			return err
 		}
-		for _, named := range slices.Backward(st.named()) {
-			if msg, err = s.Delay.GetPrefix(ctx, topic, named.ID, bodyBytes); !delay.IsGone(err) {
-				msg.DedupID = name // an uploaded body does not contain it
-				return err
+		for _, each := range st.all() {
+			for _, named := range slices.Backward(each.named()) {
+				if msg, err = s.Delay.GetPrefix(ctx, topic, named.ID, bodyBytes); !delay.IsGone(err) {
+					msg.DedupID = name // an uploaded body does not contain it
+					return err
+				}
+				each.noteGone(named.ID, err, s.Clock.Millis())
 			}
-			st.noteGone(named.ID, err, s.Clock.Millis())
 		}
 		if err := s.confirmUnchanged(ctx, st); err != nil {
 			return err
@@ -84,22 +87,22 @@ func (s *Service) Get(ctx context.Context, topic, name string, bodyBytes *int) (
 	return msg, err
 }
 
-// Cancel removes the waiting messages with a name, so that they are never delivered, and frees the dedup ID. idempotencyKey is as for
-// delay.Service.CancelOnce, so a retry leaves a newer message alone.
+// Cancel removes the waiting messages with a name, so that they are never delivered, and frees the dedup ID. key is as for Get.
+// idempotencyKey is as for delay.Service.CancelOnce, so a retry leaves a newer message alone.
 //
 // Errors: as for Get, so a name that another request has cancelled is not found; OutcomeUnknown.
-func (s *Service) Cancel(ctx context.Context, topic, name, idempotencyKey string) error {
-	m, err := s.open(ctx, topic, name)
+func (s *Service) Cancel(ctx context.Context, topic, name string, key []byte, idempotencyKey string) error {
+	m, err := s.open(ctx, topic, name, key)
 	if err != nil {
 		return err
 	}
-	unlock, err := s.lock(ctx, m, name)
+	unlock, err := s.lock(ctx, m, name, key)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	return s.Delay.CancelOnce(ctx, m, topic+"/"+hashOf(name), idempotencyKey, func() ([]meta.Op, error) {
-		st, err := s.read(ctx, m, name)
+	return s.Delay.CancelOnce(ctx, m, topic+"/"+record.DedupHash([]byte(name), key), idempotencyKey, func() ([]meta.Op, error) {
+		st, err := s.read(ctx, m, name, key)
 		if err != nil {
 			return nil, err
 		}
@@ -114,15 +117,22 @@ func (s *Service) Cancel(ctx context.Context, topic, name, idempotencyKey string
 	})
 }
 
-func (s *Service) open(ctx context.Context, topic, name string) (*catalog.Map, error) {
+func (s *Service) open(ctx context.Context, topic, name string, key []byte) (*catalog.Map, error) {
 	if err := validateName(name); err != nil {
 		return nil, err
 	}
-	return s.Catalog.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
+	if err == nil && ValidateKey(m, key) != nil { // a refusal must not rest on a cached map
+		m, err = s.Catalog.Reload(ctx, topic)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return m, ValidateKey(m, key)
 }
 
-func (s *Service) lock(ctx context.Context, m *catalog.Map, name string) (unlock func(), _ error) {
-	unlock, err := s.locks.Lock(ctx, record.DedupKey(m.ID(), hashOf(name)))
+func (s *Service) lock(ctx context.Context, m *catalog.Map, name string, key []byte) (unlock func(), _ error) {
+	unlock, err := s.locks.Lock(ctx, record.DedupKey(m.ID(), hashOf(m, name, key)))
 	if err != nil {
 		return nil, meta.Canceled(ctx, "change named message")
 	}
@@ -130,8 +140,6 @@ func (s *Service) lock(ctx context.Context, m *catalog.Map, name string) (unlock
 }
 
 func validateName(name string) error { return queue.ValidateToken("name", name, queue.MaxDedupIDBytes) }
-
-func hashOf(name string) string { return record.DedupHash([]byte(name), nil) }
 
 // retryIfContended makes meta.Retry repeat a transaction that has collided with another one.
 func retryIfContended(err error) error {

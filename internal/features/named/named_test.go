@@ -93,7 +93,7 @@ func TestCancellationOnAClockThatIsAhead(t *testing.T) {
 	run(t, withWindow(time.Hour), func(f *fixture) {
 		f.send(job("old", time.Hour))
 		ahead := f.NewProcess(withClock(func() time.Time { return f.Now().Add(5 * time.Second) }))
-		f.Must(ahead.Named.Cancel(f.t.Context(), topic, name, ""))
+		f.Must(ahead.Named.Cancel(f.t.Context(), topic, name, nil, ""))
 		f.send(job("new", 2*time.Second))
 		f.Must(delaytest.PromoteAll(f.t.Context(), ahead.Delay))
 		f.wantCode(queue.CodeAlreadyPromoted)
@@ -318,7 +318,7 @@ func TestRenameForkAndLink(t *testing.T) {
 		f.replace(job("through the link", time.Hour), true)
 
 		f.Must(f.Topics.Fork(ctx, "renamed", "fork", topics.Start{Kind: topics.StartLatest}))
-		teststore.WantCode(f.t, f.Named.Cancel(ctx, "fork", name, ""), queue.CodeDelayedNotFound)
+		teststore.WantCode(f.t, f.Named.Cancel(ctx, "fork", name, nil, ""), queue.CodeDelayedNotFound)
 		f.wantWaiting("through the link")
 
 		other := f.NewProcess()

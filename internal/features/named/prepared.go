@@ -16,7 +16,8 @@ import (
 type Change struct {
 	// Message is the new message. Its DeliverAt and Published apply as in produce.Service.PrepareRequest.
 	Message produce.Message
-	// Cancel says that there is no new message. It changes nothing if no message with the name is waiting.
+	// Cancel says that there is no new message, so Message only gives the name and, in a job queue, its key. It changes nothing if no
+	// message with the name is waiting.
 	Cancel bool
 }
 
@@ -47,13 +48,19 @@ func (s *Service) Prepare(ctx context.Context, m *catalog.Map, changes ...Change
 		}
 	}
 	err := meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() error {
-		items, err := meta.GetEach(ctx, s.Meta, changes, func(c Change) meta.Key { return record.DedupKey(m.ID(), hashOf(c.Message.DedupID)) })
+		items, err := meta.GetEach(ctx, s.Meta, changes, func(c Change) meta.Key {
+			return record.DedupKey(m.ID(), hashOf(m, c.Message.DedupID, keyOf(m, &c.Message)))
+		})
 		if err != nil {
 			return err
 		}
 		read := make([]change, len(changes))
 		for i := range changes {
 			read[i].state = newState(m, changes[i].Message.DedupID, items[i])
+			read[i].key = keyOf(m, &changes[i].Message)
+			if err := s.findOthers(ctx, read[i].state); err != nil {
+				return err
+			}
 			if !changes[i].Cancel {
 				read[i].replacement = &produce.Replacement{Message: changes[i].Message}
 			}
@@ -97,26 +104,27 @@ func (s *Service) Validate(m *catalog.Map, msg *produce.Message) error {
 
 // prepareReplace completes r, and locates the messages that it removes.
 func (s *Service) prepareReplace(ctx context.Context, st *state, r *produce.Replacement) error {
-	r.Message.DedupPerKey = false // a name applies to the whole topic
+	r.Message.DedupPerKey = false // only in a job queue does a name belong to a key
 	// Unlike the error of a batch, this one names its field without a position.
 	if err := s.Validate(st.topic, &r.Message); err != nil {
 		return err
 	}
 	r.Message.Headers = produce.WithHeaderIfRoom(r.Message.Headers, queue.HeaderName, r.Message.DedupID)
-	if err := s.locate(ctx, st); err != nil {
+	if err := s.locateAll(ctx, st); err != nil {
 		return err
 	}
 	var removedBytes int64
-	for _, loc := range st.waiting {
+	waiting := st.allWaiting()
+	for _, loc := range waiting {
 		removedBytes += loc.Bytes()
 	}
-	r.Previous, r.WithinBacklog = st.item, len(st.waiting) > 0 && int64(len(r.Message.Body)) <= removedBytes
+	r.Previous, r.WithinBacklog = st.item, len(waiting) > 0 && int64(len(r.Message.Body)) <= removedBytes
 	return nil
 }
 
 // prepareCancel locates the messages that a cancellation removes.
 func (s *Service) prepareCancel(ctx context.Context, st *state) error {
-	if err := s.locate(ctx, st); err != nil || len(st.waiting) > 0 {
+	if err := s.locateAll(ctx, st); err != nil || len(st.allWaiting()) > 0 {
 		return err
 	}
 	return s.confirmUnchanged(ctx, st)
@@ -125,7 +133,7 @@ func (s *Service) prepareCancel(ctx context.Context, st *state) error {
 // Removed returns the number of waiting messages that Commit removes.
 func (p *Prepared) Removed() (n int) {
 	for _, c := range p.changes {
-		n += len(c.waiting)
+		n += len(c.allWaiting())
 	}
 	return n
 }
@@ -168,17 +176,24 @@ func (p *Prepared) ops(ctx context.Context) ([]meta.Op, error) {
 	var free, receipts []meta.Op
 	var waiting []delay.Location
 	for _, c := range p.changes {
-		if c.rec == nil || c.replacement == nil && len(c.waiting) == 0 {
-			continue
+		for _, st := range c.all() {
+			overwritten := c.replacement != nil && st == c.state
+			if st.rec == nil || !overwritten && len(st.waiting) == 0 {
+				continue
+			}
+			if !overwritten {
+				free = append(free, meta.Put{Record: st.freed(now), If: meta.At(st.item.Version), Version: meta.NewVersion(s.IDs)})
+			}
+			waiting = append(waiting, st.waiting...)
+			if st.hidesOwn() {
+				continue
+			}
+			receipt, err := st.rec.KeepForRetries(now, s.IDs)
+			if err != nil {
+				return nil, err
+			}
+			receipts = append(receipts, receipt...)
 		}
-		if c.replacement == nil {
-			free = append(free, meta.Put{Record: c.rec.Freed(now), If: meta.At(c.item.Version), Version: meta.NewVersion(s.IDs)})
-		}
-		receipt, err := c.rec.KeepForRetries(now, s.IDs)
-		if err != nil {
-			return nil, err
-		}
-		waiting, receipts = append(waiting, c.waiting...), append(receipts, receipt...)
 	}
 	removals, err := s.Delay.RemovalOps(ctx, p.topic, waiting...)
 	return slices.Concat(free, removals, receipts), err

@@ -37,8 +37,8 @@ type Result struct {
 }
 
 // Replace makes msg the message with the name msg.DedupID. It removes the waiting messages with that name and stores msg, which
-// is never a duplicate. For queue.IdempotencyWindow, a request with the same name and a nonempty idempotencyKey changes nothing
-// and gets the same result.
+// is never a duplicate. In a job queue, msg's key is the key of Get. For queue.IdempotencyWindow, a request with the same name
+// and a nonempty idempotencyKey changes nothing and gets the same result.
 //
 // Errors: those of Validate, of produce.Service.Produce and of its messages; Conflict or Throttled if other requests keep changing the
 // name. Unless the kind is OutcomeUnknown, the earlier message is still there.
@@ -48,7 +48,7 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 			return Result{}, err
 		}
 	}
-	m, err := s.open(ctx, topic, msg.DedupID)
+	m, err := s.open(ctx, topic, msg.DedupID, nil)
 	if err != nil {
 		return Result{}, err
 	}
@@ -69,7 +69,7 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 
 // replace is Replace for a request that has been admitted. m is the map to which the name topic has resolved.
 func (s *Service) replace(ctx context.Context, topic string, m *catalog.Map, msg produce.Message, idempotencyKey string) (Result, error) {
-	unlock, err := s.lock(ctx, m, msg.DedupID)
+	unlock, err := s.lock(ctx, m, msg.DedupID, keyOf(m, &msg))
 	if err != nil {
 		return Result{}, err
 	}
@@ -112,7 +112,8 @@ type replacement struct {
 }
 
 func (r *replacement) attempt(ctx context.Context) (Result, error) {
-	name, hash, now := r.message.DedupID, hashOf(r.message.DedupID), r.Clock.Millis()
+	name, key, now := r.message.DedupID, keyOf(r.topic, &r.message), r.Clock.Millis()
+	hash := hashOf(r.topic, name, key)
 	barrier := r.Meta.Barrier()
 	items, err := r.Meta.GetAll(ctx, []meta.Key{
 		record.DedupKey(r.topic.ID(), hash), record.AttemptKey(r.topic.ID(), record.ReceiptToken(hash, r.key)),
@@ -123,7 +124,7 @@ func (r *replacement) attempt(ctx context.Context) (Result, error) {
 	unused := meta.Absent()
 	if earlier, ok := items[1].Record.(*record.Attempt); ok {
 		if earlier.Expires > r.began {
-			result, err := r.replay(ctx, earlier)
+			result, err := r.replay(ctx, earlier, hash)
 			if err != nil {
 				return Result{}, err
 			}
@@ -138,10 +139,14 @@ func (r *replacement) attempt(ctx context.Context) (Result, error) {
 		r.lease, err = l.Await(ctx, "the message with that name", leaseTTL)
 		return Result{}, cmp.Or(err, meta.ErrStale)
 	}
+	st.key = key
+	if err := r.findOthers(ctx, st); err != nil {
+		return Result{}, err
+	}
 	p, err := r.prepare(ctx, r.topic, change{st, &produce.Replacement{
 		Message: r.message,
 		Receipt: func(rec *record.Dedup, warnings []produce.Warning) (meta.Op, error) {
-			receipt := record.Receipt{Replaced: len(st.waiting) > 0, Warnings: convert[string](warnings)}
+			receipt := record.Receipt{Replaced: len(st.allWaiting()) > 0, Warnings: convert[string](warnings)}
 			attempt, err := rec.ReceiptOf(r.key, receipt, now.Add(queue.IdempotencyWindow))
 			if err != nil {
 				return nil, err
@@ -166,14 +171,14 @@ func (r *replacement) attempt(ctx context.Context) (Result, error) {
 }
 
 // replay returns the result of the attempt that has written the receipt.
-func (r *replacement) replay(ctx context.Context, earlier *record.Attempt) (Result, error) {
+func (r *replacement) replay(ctx context.Context, earlier *record.Attempt, hash string) (Result, error) {
 	if earlier.Hash != r.digest {
 		return Result{}, &queue.Error{
 			Op: "replace", Subject: r.topic.Name, Kind: queue.KindInvalid, Code: queue.CodeIdempotencyMismatch,
 			Field: "Idempotency-Key", Message: "the key was used with another message",
 		}
 	}
-	receipt, rec, err := earlier.Receipt(hashOf(r.message.DedupID))
+	receipt, rec, err := earlier.Receipt(hash)
 	if err != nil {
 		return Result{}, err
 	}

@@ -2,6 +2,7 @@ package named
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/features/delay"
@@ -14,13 +15,22 @@ import (
 type state struct {
 	topic *catalog.Map
 	name  string
+	// key is the request's. It is only set in the state of the request's own record.
+	key []byte
 	// item has the dedup record, which rec is too. Both are zero if there is none.
 	item meta.Item
 	rec  *record.Dedup
 	// waiting has the named messages that locate has found in the index.
-	waiting []delay.Location
+	waiting    []delay.Location
+	waitingIDs []queue.DelayedID
 	// visible says that the record's own message is no longer delayed, or never was.
 	visible bool
+
+	// The remaining fields are for job queues (keys.go). others has the further records that the request applies to, and hidden the
+	// messages of other keys in this one. visibleElsewhere is visible for the records that name no message.
+	others           []*state
+	hidden           []queue.DelayedID
+	visibleElsewhere bool
 }
 
 func newState(m *catalog.Map, name string, item meta.Item) *state {
@@ -28,20 +38,65 @@ func newState(m *catalog.Map, name string, item meta.Item) *state {
 	return &state{topic: m, name: name, item: item, rec: rec, visible: rec != nil && rec.Commit.Segment != ""}
 }
 
-// read reads the dedup record of a name.
-func (s *Service) read(ctx context.Context, m *catalog.Map, name string) (*state, error) {
-	item, err := s.Meta.Get(ctx, record.DedupKey(m.ID(), hashOf(name)))
+// read reads the dedup records of a name.
+func (s *Service) read(ctx context.Context, m *catalog.Map, name string, key []byte) (*state, error) {
+	st, err := s.readRecord(ctx, m, name, hashOf(m, name, key))
+	if err != nil {
+		return nil, err
+	}
+	st.key = key
+	return st, s.findOthers(ctx, st)
+}
+
+func (s *Service) readRecord(ctx context.Context, m *catalog.Map, name, hash string) (*state, error) {
+	item, err := s.Meta.Get(ctx, record.DedupKey(m.ID(), hash))
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return nil, err
 	}
 	return newState(m, name, item), nil
 }
 
+// all returns the states of all records that the request applies to, beginning with its own.
+func (st *state) all() []*state { return append([]*state{st}, st.others...) }
+
 func (st *state) named() []record.Named {
 	if st.rec == nil {
 		return nil
 	}
-	return st.rec.Named()
+	return slices.DeleteFunc(st.rec.Named(), func(n record.Named) bool { return slices.Contains(st.hidden, n.ID) })
+}
+
+// allWaiting returns the waiting messages of all records.
+func (st *state) allWaiting() (waiting []delay.Location) {
+	for _, each := range st.all() {
+		waiting = append(waiting, each.waiting...)
+	}
+	return waiting
+}
+
+// hidesOwn reports whether the record's own message has another key.
+func (st *state) hidesOwn() bool { return slices.Contains(st.hidden, st.rec.Delayed()) }
+
+// freed returns what remains of the record when its waiting messages are removed.
+func (st *state) freed(now queue.Millis) *record.Dedup {
+	if len(st.hidden) == 0 {
+		return st.rec.Freed(now)
+	}
+	rest := st.rec
+	for _, id := range st.waitingIDs {
+		rest = rest.Without(id, now)
+	}
+	return rest
+}
+
+// locateAll calls locate for all records.
+func (s *Service) locateAll(ctx context.Context, st *state) error {
+	for _, each := range st.all() {
+		if err := s.locate(ctx, each); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // locate finds the waiting messages. Afterwards no message that the record names can still arrive in the index.
@@ -65,7 +120,7 @@ func (s *Service) locate(ctx context.Context, st *state) error {
 		case err != nil:
 			return err
 		default:
-			st.waiting = append(st.waiting, loc)
+			st.waiting, st.waitingIDs = append(st.waiting, loc), append(st.waitingIDs, named.ID)
 		}
 	}
 	return nil
@@ -89,11 +144,11 @@ func (st *state) noteGone(id queue.DelayedID, err error, now queue.Millis) {
 
 // confirmUnchanged returns meta.ErrStale if the named messages may be gone only because they have just been replaced.
 func (s *Service) confirmUnchanged(ctx context.Context, st *state) error {
-	if len(st.named()) == 0 {
+	if !slices.ContainsFunc(st.all(), func(each *state) bool { return len(each.named()) > 0 }) {
 		return nil
 	}
-	current, err := s.read(ctx, st.topic, st.name)
-	if err == nil && current.item.Version != st.item.Version {
+	current, err := s.read(ctx, st.topic, st.name, st.key)
+	if err == nil && !slices.EqualFunc(current.all(), st.all(), func(a, b *state) bool { return a.item.Version == b.item.Version }) {
 		return meta.ErrStale
 	}
 	return err
@@ -106,7 +161,7 @@ func (st *state) errNotWaiting() error {
 		Message: "no delayed message has that name; it may have been cancelled, have expired, or have become due some time ago",
 	}
 	switch {
-	case st.visible:
+	case st.visibleElsewhere, slices.ContainsFunc(st.all(), func(each *state) bool { return each.visible }):
 		err.Kind, err.Code = queue.KindConflict, queue.CodeAlreadyPromoted
 		err.Message = "the message with that name is no longer delayed"
 	case st.rec == nil && st.topic.Topic.Config.DedupWindow == 0:

@@ -23,8 +23,8 @@ func TestStoredCancellations(t *testing.T) {
 			receipt := &record.Attempt{Topic: "cancel", Token: token, Response: []byte(response), Expires: f.Millis().Add(time.Minute)}
 			f.Must(f.Records.Apply(ctx, meta.Put{Record: receipt, Version: meta.NewVersion(f.Stores.IDs)}))
 		}
-		f.Must(f.Named.Cancel(ctx, topic, name, "cancelled"))
-		teststore.WantCode(f.t, f.Named.Cancel(ctx, topic, name, "promoted"), queue.CodeAlreadyPromoted)
+		f.Must(f.Named.Cancel(ctx, topic, name, nil, "cancelled"))
+		teststore.WantCode(f.t, f.Named.Cancel(ctx, topic, name, nil, "promoted"), queue.CodeAlreadyPromoted)
 		f.wantWaiting("newer")
 	})
 }

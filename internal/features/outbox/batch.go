@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/quota"
+	"github.com/spillway-mq/spillway/internal/features/named"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
@@ -50,6 +51,7 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 			return outcome{}, err
 		}
 	}
+	scopes := restoreScopes(batch.Rows, &p.checkpoint)
 	sent, _ := splitDone(batch.Rows, &p.checkpoint, s.cancelled)
 	slices.SortFunc(s.rejected, func(a, b outboxdb.Rejection) int { return cmp.Compare(a.ID, b.ID) })
 	s.rejected = slices.DeleteFunc(s.rejected, func(r outboxdb.Rejection) bool {
@@ -58,7 +60,7 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 	})
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if err := d.source.Finish(ctx, batch.Token, sent, s.rejected); err != nil {
+	if err := d.source.Finish(ctx, batch.Token, sent, s.rejected, scopes); err != nil {
 		return outcome{}, err
 	}
 	if len(s.rejected) > 0 {
@@ -72,6 +74,7 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 }
 
 func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
+	restoreScopes(rows, &s.checkpoint)
 	_, rows = splitDone(rows, &s.checkpoint, nil)
 	s.unsent = len(rows)
 	unsent := make([]*outboxdb.Row, len(rows))
@@ -79,6 +82,8 @@ func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
 		unsent[i] = &rows[i]
 	}
 	s.cancelsOnly = onlyCancels(unsent)
+	// The checkpoint shares its bitmaps with the stored one.
+	s.checkpoint.ByKey, s.checkpoint.Alone = slices.Clone(s.checkpoint.ByKey), slices.Clone(s.checkpoint.Alone)
 	byTopic, err := s.groupByTopic(ctx, rows)
 	if err != nil {
 		return err
@@ -129,6 +134,10 @@ func (s *sender) sendTopicRows(ctx context.Context, tr *topicRows) error {
 			limit = len(step) / 2
 		case first.Action != outboxdb.Enqueue && len(step) > 1 && (quota.IsFull(err) || queue.Is(err, queue.KindConflict)):
 			limit = 1 // the cause may be a later row
+		case first.Action != outboxdb.Enqueue && named.IsKeyError(err):
+			s.rejected = append(s.rejected, outboxdb.Rejection{ID: first.ID, Code: outboxdb.CodeKeyRequired, Reason: err.Error()})
+			delete(s.postponed, first.Topic)
+			return nil
 		case invalid && first.Action == outboxdb.Replace && !cancelOnly:
 			s.afterCancel[first.ID] = s.rejection(tr.topic, first, err)
 			// Only its cancel remains, whatever the deadline. The next batch decides which of the later rows are held.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -84,33 +85,53 @@ func nextPage(rows []outboxdb.Row, more bool) (afterName string) {
 }
 
 // passingRows returns the sorted IDs of the rows that can be finished without appending a message. For each name, those are
-// its first rows up to a cancel. topicIDs joins the links of a topic.
-func passingRows(rows []outboxdb.Row, topicIDs map[string]queue.TopicID) (ids []int64) {
+// its first rows up to a cancel. topics has the topic of each name.
+func passingRows(rows []outboxdb.Row, topics map[string]*catalog.Map) (ids []int64) {
 	type topicAndName struct {
 		topic queue.TopicID
 		name  string
 	}
 	byName := make(map[topicAndName][]*outboxdb.Row)
 	for i := range rows {
-		key := topicAndName{topicIDs[rows[i].Topic], rows[i].DedupID}
+		topic := topics[rows[i].Topic]
+		rows[i].Scope = scopeIn(topic, &rows[i])
+		key := topicAndName{topic.ID(), rows[i].DedupID}
 		byName[key] = append(byName[key], &rows[i])
 	}
 	for _, calls := range byName {
-		from := 0
-		for i, row := range calls {
-			if row.Action != outboxdb.Cancel {
-				continue
-			}
-			if !onlyCancels(calls[from : i+1]) {
-				break
-			}
-			from = i + 1
+		// A cancel without a key may concern the row of any key, and so must not pass one.
+		byKey := !slices.ContainsFunc(calls, func(row *outboxdb.Row) bool { return row.Scope != outboxdb.ScopeKey || row.Key == "" })
+		if !byKey {
+			ids = append(ids, passingPrefix(calls)...)
+			continue
 		}
-		for _, row := range calls[:from] {
-			ids = append(ids, row.ID)
+		ofKey := make(map[string][]*outboxdb.Row)
+		for _, row := range calls {
+			ofKey[row.Key] = append(ofKey[row.Key], row)
+		}
+		for _, calls := range ofKey {
+			ids = append(ids, passingPrefix(calls)...)
 		}
 	}
 	slices.Sort(ids)
+	return ids
+}
+
+// passingPrefix is passingRows for the rows of one name.
+func passingPrefix(calls []*outboxdb.Row) (ids []int64) {
+	from := 0
+	for i, row := range calls {
+		if row.Action != outboxdb.Cancel {
+			continue
+		}
+		if !onlyCancels(calls[from : i+1]) {
+			break
+		}
+		from = i + 1
+	}
+	for _, row := range calls[:from] {
+		ids = append(ids, row.ID)
+	}
 	return ids
 }
 

@@ -19,6 +19,8 @@ import (
 //   - A replace or cancel that was applied supersedes the earlier unsent rows of its name.
 //   - A replace that is rejected still cancels the waiting message of its name, and supersedes the earlier delayed rows.
 //   - An enqueue is held behind a rejected replace or cancel of its name.
+//
+// In a job queue, a name includes the key. The checkpoint says for which rows, so that a process that continues the batch agrees.
 
 var errNameHeld = &queue.Error{
 	Kind: queue.KindConflict, Code: outboxdb.CodeNameHeld,
@@ -26,9 +28,66 @@ var errNameHeld = &queue.Error{
 }
 
 // messageName is a name within a topic, as the application has written both.
-type messageName struct{ topic, name string }
+type messageName struct {
+	topic, name string
+	// key is set for outboxdb.ScopeKey, and row for outboxdb.ScopeAlone.
+	key string
+	row int64
+}
 
-func nameOf(row *outboxdb.Row) messageName { return messageName{row.Topic, row.DedupID} }
+func nameOf(row *outboxdb.Row) messageName {
+	name := messageName{topic: row.Topic, name: row.DedupID}
+	switch row.Scope {
+	case outboxdb.ScopeKey:
+		name.key = row.Key
+	case outboxdb.ScopeAlone:
+		name.row = row.ID
+	case outboxdb.ScopeTopic:
+	}
+	return name
+}
+
+// scopeIn returns the scope of a row's name in a topic. If that does not exist, it may yet be created as a job queue.
+func scopeIn(topic *catalog.Map, row *outboxdb.Row) outboxdb.NameScope {
+	switch {
+	case row.DedupID == "", topic != nil && !topic.HoldsJobs():
+		return outboxdb.ScopeTopic
+	case topic != nil && row.Key == "" && topic.Topic.Config.PartitionKey != "":
+		return outboxdb.ScopeAlone
+	}
+	return outboxdb.ScopeKey
+}
+
+// setScopes gives the rows of a topic name their scopes, and adds those to the checkpoint if any row can supersede another.
+func (s *sender) setScopes(topic *catalog.Map, rows []*outboxdb.Row) {
+	changesNames := slices.ContainsFunc(rows, func(row *outboxdb.Row) bool { return row.Action != outboxdb.Enqueue })
+	for _, row := range rows {
+		row.Scope = max(row.Scope, scopeIn(topic, row))
+		if changesNames && row.Scope == outboxdb.ScopeKey {
+			s.checkpoint.MarkByKey(row.Position)
+		}
+		if changesNames && row.Scope == outboxdb.ScopeAlone {
+			s.checkpoint.MarkAlone(row.Position)
+		}
+	}
+}
+
+// restoreScopes gives rows the scopes that the checkpoint has, and returns those by ID.
+func restoreScopes(rows []outboxdb.Row, checkpoint *record.OutboxCheckpoint) map[int64]outboxdb.NameScope {
+	scopes := make(map[int64]outboxdb.NameScope)
+	for i := range rows {
+		switch byKey, alone := checkpoint.ScopeOf(rows[i].Position); {
+		case alone:
+			rows[i].Scope = outboxdb.ScopeAlone
+		case byKey:
+			rows[i].Scope = outboxdb.ScopeKey
+		default:
+			continue
+		}
+		scopes[rows[i].ID] = rows[i].Scope
+	}
+	return scopes
+}
 
 // change is the prepared effect of some rows, which is committed with the checkpoint.
 type change interface {
@@ -67,7 +126,7 @@ func (s *sender) cancelAndReject(ctx context.Context, tr *topicRows, row *outbox
 	defer cancel()
 	put := meta.Put{Record: new(s.checkpoint), If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
 	err := meta.Retry(ctx, s.deps.IDs, tr.names[0], maxAttempts, func() error {
-		prepared, err := s.deps.Named.Prepare(ctx, tr.topic, named.Change{Message: produce.Message{DedupID: row.DedupID}, Cancel: true})
+		prepared, err := s.deps.Named.Prepare(ctx, tr.topic, named.Change{Message: messageOf(tr.topic, row), Cancel: true})
 		if err != nil || prepared.Removed() == 0 {
 			return err
 		}
@@ -95,7 +154,11 @@ func (h heldNames) add(row *outboxdb.Row) {
 
 // holds reports whether a row must wait for a rejected row of its name.
 func (h heldNames) holds(row *outboxdb.Row) bool {
-	return row.Action == outboxdb.Enqueue && (row.NameHeld || h[nameOf(row)])
+	held := row.NameHeld
+	if row.Scope != outboxdb.ScopeTopic {
+		held = row.NameHeldForKey
+	}
+	return row.Action == outboxdb.Enqueue && (held || h[nameOf(row)])
 }
 
 // coalesce leaves out the rows whose message would only be removed again by a later row. That saves their transactions, and

@@ -147,7 +147,7 @@ func TestARejectedRowKeepsTheOrderOfItsName(t *testing.T) {
 // failingFinish is a source whose process dies before it has finished a batch.
 type failingFinish struct{ outboxdb.Source }
 
-func (failingFinish) Finish(context.Context, string, []int64, []outboxdb.Rejection) error {
+func (failingFinish) Finish(context.Context, string, []int64, []outboxdb.Rejection, map[int64]outboxdb.NameScope) error {
 	return errors.New("injected failure")
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/quota"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
@@ -55,14 +54,14 @@ func (p postponements) names(now time.Time) (skip []string) {
 }
 
 // fullTopics returns, under each of their names, the topics that have refused rows for lack of space.
-func (p postponements) fullTopics() map[string]queue.TopicID {
-	full := make(map[string]queue.TopicID)
+func (p postponements) fullTopics() map[string]*catalog.Map {
+	full := make(map[string]*catalog.Map)
 	for postponed, entry := range p {
 		if entry.topic == nil || !quota.IsFull(entry.cause) {
 			continue
 		}
 		for _, name := range append([]string{postponed, entry.topic.Name}, entry.topic.Topic.Links...) {
-			full[name] = entry.topic.ID()
+			full[name] = entry.topic
 		}
 	}
 	return full

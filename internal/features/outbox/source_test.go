@@ -190,7 +190,9 @@ func (m *memorySource) moveRetriedRows() {
 	m.rows, m.aside, m.retry = rows, aside, nil
 }
 
-func (m *memorySource) Finish(_ context.Context, token string, sent []int64, rejected []outboxdb.Rejection) error {
+func (m *memorySource) Finish(
+	_ context.Context, token string, sent []int64, rejected []outboxdb.Rejection, scopes map[int64]outboxdb.NameScope,
+) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if token != m.state.Token || !m.state.Pending {
@@ -207,7 +209,7 @@ func (m *memorySource) Finish(_ context.Context, token string, sent []int64, rej
 	}
 	for _, row := range m.pending {
 		if row.Action != outboxdb.Enqueue && slices.Contains(sent, row.ID) {
-			m.deleteSuperseded(row)
+			m.deleteSuperseded(row, scopes[row.ID])
 		}
 	}
 	m.rows = rows
@@ -215,9 +217,10 @@ func (m *memorySource) Finish(_ context.Context, token string, sent []int64, rej
 }
 
 // deleteSuperseded deletes the earlier rejected rows with the name of a sent replace or cancel.
-func (m *memorySource) deleteSuperseded(sent outboxdb.Row) {
+func (m *memorySource) deleteSuperseded(sent outboxdb.Row, scope outboxdb.NameScope) {
 	m.aside = slices.DeleteFunc(slices.Clone(m.aside), func(row outboxdb.Row) bool {
-		superseded := row.Topic == sent.Topic && row.DedupID == sent.DedupID && row.ID < sent.ID
+		superseded := row.Topic == sent.Topic && row.DedupID == sent.DedupID && row.ID < sent.ID &&
+			(scope == outboxdb.ScopeTopic || scope == outboxdb.ScopeKey && row.Key == sent.Key)
 		if superseded {
 			m.rejected = slices.DeleteFunc(slices.Clone(m.rejected), func(r outboxdb.Rejection) bool { return r.ID == row.ID })
 		}
@@ -322,8 +325,8 @@ func (s faultySource) Number(ctx context.Context, token string, ids []int64) (st
 	return withFaults(s, func() (string, error) { return s.Source.Number(ctx, token, ids) })
 }
 
-func (s faultySource) Finish(ctx context.Context, token string, sent []int64, rejected []outboxdb.Rejection) error {
-	_, err := withFaults(s, func() (any, error) { return nil, s.Source.Finish(ctx, token, sent, rejected) })
+func (s faultySource) Finish(ctx context.Context, token string, sent []int64, rejected []outboxdb.Rejection, scopes map[int64]outboxdb.NameScope) error {
+	_, err := withFaults(s, func() (any, error) { return nil, s.Source.Finish(ctx, token, sent, rejected, scopes) })
 	return err
 }
 

@@ -82,7 +82,7 @@ func TestAStepThatExceedsATransactionIsSplit(t *testing.T) {
 				f.start(f.db)
 				f.send(eachName(50, func(n string) outboxdb.Row { return replaceRow(n, "old", time.Minute) })...)
 				for i := range 50 {
-					m, err := f.Named.Get(f.t.Context(), "jobs", strconv.Itoa(i), nil)
+					m, err := f.Named.Get(f.t.Context(), "jobs", strconv.Itoa(i), nil, nil)
 					f.Must(err)
 					f.Must(f.Delay.Edit(f.t.Context(), "jobs", m.ID, delay.Edit{Body: new([]byte("edited"))}))
 				}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/named"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -50,6 +51,9 @@ func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (byTopic
 			}
 			to = s.resolve(ctx, row.Topic, byName[row.Topic])
 			destinations[row.Topic] = to
+			if to.topic != nil || to.reason != nil {
+				s.setScopes(to.topic, byName[row.Topic])
+			}
 		}
 		if to.topic != nil {
 			to.reason = s.validate(to.topic, row)
@@ -59,7 +63,7 @@ func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (byTopic
 		}
 		var rejection *outboxdb.Rejection
 		switch key := (topicKey{row.Topic, row.Key}); {
-		case to.holdsKeys && (row.Held || held[key]):
+		case to.holdsKeys && row.Action != outboxdb.Cancel && (row.Held || held[key]):
 			s.retries.noteRejection(row.Topic, to.topic, true)
 			rejection = &outboxdb.Rejection{ID: row.ID, Code: outboxdb.CodeHeld, Reason: heldReason}
 		case to.reason != nil:
@@ -127,7 +131,7 @@ func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row)
 // because the application could not see that warning.
 func (s *sender) validate(topic *catalog.Map, row *outboxdb.Row) error {
 	if row.Action == outboxdb.Cancel {
-		return nil
+		return named.ValidateKey(topic, []byte(row.Key))
 	}
 	if err := topic.CheckWriter("produce", ""); err != nil {
 		return err

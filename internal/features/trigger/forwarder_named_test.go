@@ -62,7 +62,7 @@ func TestForwardedReplacementsKeepTheirNameWhileTheyAreDelayed(t *testing.T) {
 			f.replace("t", n, nil)
 			time.Sleep(sec)
 		}
-		f.Must(f.Named.Cancel(f.ctx, "to", "doc", ""))
+		f.Must(f.Named.Cancel(f.ctx, "to", "doc", nil, ""))
 		f.runMinutes(2)
 		f.wantForwarded(0)
 	})

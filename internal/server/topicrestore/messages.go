@@ -226,7 +226,7 @@ func (s *source) dedupHashes(ctx context.Context, entry *record.Delayed) (hashes
 	for _, run := range entry.Waiting() {
 		for _, e := range index.EntriesOf(int(run.First), int(run.Count)) {
 			if len(e.DedupID) > 0 { // the message does not say whether its ID applies only to its key
-				hashes = append(hashes, record.DedupHash(e.DedupID, nil), record.DedupHash(e.DedupID, e.Key))
+				hashes = append(hashes, record.DedupHash(e.DedupID, nil), record.DedupHash(e.DedupID, e.Key), record.JobDedupHash(e.DedupID, e.Key))
 			}
 		}
 	}

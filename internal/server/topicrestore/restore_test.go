@@ -150,8 +150,8 @@ func TestDelayedMessagesKeepTheirIDsAndNames(t *testing.T) {
 	f.Must(f.Delay.Purge(ctx, topic))
 	f.Send(topic, later("kept"), later("cancelled"), later("edited"), later("replaced"))
 	f.upload([]byte("upload"), produce.Reference{DedupID: "uploaded", Delay: 10 * time.Hour, HasDelay: true})
-	f.Must(f.Named.Cancel(ctx, topic, "cancelled", ""))
-	edited, err := f.Named.Get(ctx, topic, "edited", nil)
+	f.Must(f.Named.Cancel(ctx, topic, "cancelled", nil, ""))
+	edited, err := f.Named.Get(ctx, topic, "edited", nil, nil)
 	f.Must(err)
 	f.Must(f.Delay.Edit(ctx, topic, edited.ID, delay.Edit{Delay: new(20 * time.Hour)}))
 	f.Must(f.Named.Replace(ctx, topic, later("replaced"), ""))
@@ -174,7 +174,7 @@ func TestDelayedMessagesKeepTheirIDsAndNames(t *testing.T) {
 		f.Must(f.Delay.Edit(ctx, topic, m.ID, delay.Edit{Delay: new(m.Visible.Sub(m.Created)), IfVersion: m.Version}))
 	}
 	for _, name := range []string{"kept", "edited", "replaced", "uploaded"} {
-		named, err := f.Named.Get(ctx, topic, name, nil)
+		named, err := f.Named.Get(ctx, topic, name, nil, nil)
 		f.Must(err)
 		f.Must(f.Delay.Get(ctx, topic, named.ID))
 	}

@@ -34,14 +34,14 @@ type Source interface {
 	// Poll is a cheaper way to learn whether Take would return nil. It writes nothing.
 	Poll(ctx context.Context, token string, skip []string) (Activity, error)
 	// Cancels returns a page of the cancels in some topics, with the earlier rows that have the same names in any of those topics.
-	// The rows are ordered by name and then by ID, begin after a name, fit into a batch, and have no body, key or headers.
+	// The rows are ordered by name and then by ID, begin after a name, fit into a batch, and have no body or headers.
 	Cancels(ctx context.Context, topics []string, afterName string) (_ []Row, more bool, _ error)
 	// Number numbers a new batch of the rows with the given sorted IDs, and returns the token for Take. If a batch is pending or
 	// token is not that of the newest batch, it changes nothing and returns token.
 	Number(ctx context.Context, token string, ids []int64) (string, error)
 	// Finish deletes the sent rows of a pending batch and sets the rejected ones aside. The others wait for a later batch.
-	// It does nothing if the batch is no longer pending.
-	Finish(ctx context.Context, token string, sent []int64, rejected []Rejection) error
+	// It does nothing if the batch is no longer pending. scopes has, by ID, the Row.Scope of the rows for which that is not ScopeTopic.
+	Finish(ctx context.Context, token string, sent []int64, rejected []Rejection, scopes map[int64]NameScope) error
 	// Heartbeat sets State.Active for HeartbeatTTL and clears State.Stopped, if token is that of the newest batch.
 	Heartbeat(ctx context.Context, token string) error
 	// SetStopped sets State.Stopped, if token is that of the newest batch and the outbox is not active.
@@ -50,8 +50,8 @@ type Source interface {
 	Continue(ctx context.Context, token string, possibleRepeats int64) error
 	// RejectedTopics returns the topic names that have rejected rows.
 	RejectedTopics(ctx context.Context) ([]string, error)
-	// RetryTopic marks the first rejected rows of a topic above an ID for another attempt. If more may follow, it returns the
-	// last ID that it has marked.
+	// RetryTopic marks the first rejected rows of a topic above an ID for another attempt, except those with CodeKeyRequired. If more
+	// may follow, it returns the last ID that it has marked.
 	RetryTopic(ctx context.Context, topic string, afterID int64) (lastID int64, more bool, _ error)
 	// RetryDeliveries marks the rejected rows of a topic whose DeliverAt is between two times, inclusive, and the rows that they
 	// hold. It returns the earliest DeliverAt after that range, or the zero time.
@@ -128,7 +128,25 @@ type Row struct {
 	Action Action
 	// NameHeld means that an earlier row with the same topic and DedupID is a rejected Replace or Cancel, or is held by one.
 	NameHeld bool
+	// NameHeldForKey is NameHeld for the earlier rows that also have the same key.
+	NameHeldForKey bool
+	// Scope is set by the drain, which knows the topic.
+	Scope NameScope `db:"-"`
 }
+
+// NameScope says which other rows with the same topic and DedupID concern the same messages as a row.
+type NameScope uint8
+
+// The scopes of names.
+const (
+	// ScopeTopic means all of them.
+	ScopeTopic NameScope = iota
+	// ScopeKey means those with the same key, as in a job queue. A Cancel without a key also supersedes the rejected rows of its name
+	// if they all have the same one.
+	ScopeKey
+	// ScopeAlone means none. It is for a row without a key in a job queue that derives keys from the messages.
+	ScopeAlone
+)
 
 // Size returns the bytes of the body, the key and the headers.
 func (r *Row) Size() int {
@@ -152,6 +170,10 @@ const (
 
 // CodeNameHeld marks an Enqueue row that is rejected only because an earlier Replace or Cancel of its name is.
 const CodeNameHeld = "held_name"
+
+// CodeKeyRequired marks a Replace or Cancel that has no key, although several keys of its job queue use its name. Only an operator
+// retries it, because by then the name may lead to the job of another key.
+const CodeKeyRequired = "key_required"
 
 // Rejection says why a row cannot be sent. Code is a queue.Code or CodeHeld.
 type Rejection struct {

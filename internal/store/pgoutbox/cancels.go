@@ -21,7 +21,7 @@ const (
 const scanSettingsSQL = `SELECT set_config('enable_seqscan', 'on', true), set_config('enable_sort', 'on', true),
 	set_config('enable_hashjoin', 'on', true), set_config('enable_nestloop', 'off', true)`
 
-const cancelsSQL = `SELECT id, topic, dedup_id, coalesce(headers ->> 0, ''), make_interval(secs => extract(epoch FROM delay)), deliver_at,
+const cancelsSQL = `SELECT id, topic, coalesce(key, ''), dedup_id, coalesce(headers ->> 0, ''), make_interval(secs => extract(epoch FROM delay)), deliver_at,
 		enqueued_at, octet_length(body) + octet_length(concat(key, headers))
 	FROM spillway.outbox JOIN (
 		SELECT dedup_id, max(id) AS last_cancel FROM spillway.outbox WHERE topic = ANY ($1) AND headers ->> 0 = 'cancel' AND dedup_id > $2
@@ -37,7 +37,7 @@ func (db *DB) Cancels(ctx context.Context, topics []string, afterName string) (f
 			for total := 0; !more && rows.Next(); {
 				var r outboxdb.Row
 				var size int
-				if err := rows.Scan(&r.ID, &r.Topic, &r.DedupID, &r.Action, &r.Delay, &r.DeliverAt, &r.Enqueued, &size); err != nil {
+				if err := rows.Scan(&r.ID, &r.Topic, &r.Key, &r.DedupID, &r.Action, &r.Delay, &r.DeliverAt, &r.Enqueued, &size); err != nil {
 					return err
 				}
 				found, total = append(found, r), total+size

@@ -58,6 +58,31 @@ AS 'SELECT spillway.cancel(topic, CAST(name AS text))';
 CREATE OR REPLACE FUNCTION spillway.cancel(topic text, name uuid) RETURNS bigint LANGUAGE sql
 AS 'SELECT spillway.cancel(topic, CAST(name AS text))';
 
+-- Creates cancel(topic, name, key). A server that knows only version 2 would ignore the key, so it must refuse this outbox.
+CREATE OR REPLACE FUNCTION spillway.cancel(topic text, name text, key text)
+RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  RETURN spillway.outbox_insert('cancel', topic, '', key, NULL, NULL, NULL, name);
+END $$;
+
+DO $overloads$
+DECLARE
+  types record;
+BEGIN
+  FOR types IN SELECT * FROM unnest(ARRAY['text', 'numeric', 'uuid']) name, unnest(ARRAY['text', 'anycompatible']) key
+    WHERE (name, key) <> ('text', 'text')
+  LOOP
+    EXECUTE 'CREATE OR REPLACE FUNCTION spillway.cancel(topic text, name ' || types.name || ', key ' || types.key
+      || $$) RETURNS bigint LANGUAGE plpgsql AS $body$
+BEGIN
+  IF key IS NOT NULL AND pg_typeof(key) <> ALL (CAST('{text,varchar,bpchar,name,int2,int4,int8,numeric,uuid}' AS regtype[])) THEN
+    RAISE invalid_parameter_value USING MESSAGE = 'spillway.cancel: key must be text, a number or a UUID';
+  END IF;
+  RETURN spillway.cancel(topic, CAST(name AS text), CAST(key AS text));
+END $body$ $$;
+  END LOOP;
+END $overloads$;
+
 -- Creates these functions for a body of type bytea, text, json or jsonb:
 --
 --   enqueue(topic, body, key, headers, delay, deliver_at, dedup_id)

@@ -37,7 +37,7 @@ func (f *fixture) rejectAll() {
 	for _, row := range batch.Rows {
 		rejected = append(rejected, outboxdb.Rejection{ID: row.ID, Code: "invalid"})
 	}
-	f.want("finish", f.Finish(f.ctx, batch.Token, nil, rejected), nil)
+	f.want("finish", f.Finish(f.ctx, batch.Token, nil, rejected, nil), nil)
 }
 
 func TestPollSeesEverythingThatTakeWould(t *testing.T) {

@@ -90,7 +90,7 @@ func (f *fixture) finish(b *outboxdb.Batch) (bodies []string) {
 			sent, bodies = append(sent, row.ID), append(bodies, string(row.Body))
 		}
 	}
-	f.want("finish", f.Finish(f.ctx, b.Token, sent, held), nil)
+	f.want("finish", f.Finish(f.ctx, b.Token, sent, held, nil), nil)
 	return bodies
 }
 

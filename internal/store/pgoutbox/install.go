@@ -14,7 +14,7 @@ import (
 )
 
 // Version is the version of the tables and functions that this program installs. It also drains earlier versions.
-const Version = 2
+const Version = 3
 
 var (
 	//go:embed install.sql

@@ -1,4 +1,4 @@
--- The Spillway outbox, version 2. Run this in one transaction. It upgrades an earlier version, and is safe to run again.
+-- The Spillway outbox, version 3. Run this in one transaction. It upgrades an earlier version, and is safe to run again.
 
 DO $$
 BEGIN
@@ -7,13 +7,13 @@ BEGIN
   IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'spillway') THEN
     CREATE SCHEMA spillway;
   ELSIF to_regprocedure('spillway.outbox_version()') IS NOT NULL THEN
-    IF spillway.outbox_version() > 2 THEN
+    IF spillway.outbox_version() > 3 THEN
       RAISE 'a newer version of the Spillway outbox is installed';
     END IF;
   END IF;
 END $$;
 
-CREATE OR REPLACE FUNCTION spillway.outbox_version() RETURNS integer LANGUAGE sql STABLE AS 'SELECT 2';
+CREATE OR REPLACE FUNCTION spillway.outbox_version() RETURNS integer LANGUAGE sql STABLE AS 'SELECT 3';
 
 -- Rows that wait to be sent. Vacuum must not truncate the table, because its lock would make enqueue wait.
 CREATE SEQUENCE IF NOT EXISTS spillway.outbox_id;

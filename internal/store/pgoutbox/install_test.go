@@ -93,7 +93,7 @@ func TestInstallIsIdempotentAndVersioned(t *testing.T) {
 	f.want("has a driver's placeholder", strings.ContainsAny(SQL()+UninstallSQL(), "%?"), false)
 	f.want("a placeholder of SQLAlchemy", regexp.MustCompile(`:\w+`).FindString(SQL()+UninstallSQL()), "")
 
-	f.exec(`CREATE OR REPLACE FUNCTION spillway.outbox_version() RETURNS integer LANGUAGE sql AS 'SELECT 3'`)
+	f.exec(`CREATE OR REPLACE FUNCTION spillway.outbox_version() RETURNS integer LANGUAGE sql AS 'SELECT 4'`)
 	f.wantRefused(SQL(), "P0001", "newer version")
 	f.wantRefused(UninstallSQL(), "P0001", "newer version")
 	_, err = f.State(f.ctx)

@@ -60,7 +60,8 @@ func (db *DB) RetryTopic(ctx context.Context, topic string, afterID int64) (last
 		b.Queue(`SELECT spillway.outbox_lock()`)
 		b.Queue(`WITH marked AS (
 				UPDATE spillway.outbox_rejected SET retry = true
-				WHERE id = ANY (ARRAY(SELECT id FROM spillway.outbox_rejected WHERE topic = $1 AND id > $2 ORDER BY id LIMIT $3)) RETURNING id)
+				WHERE id = ANY (ARRAY(SELECT id FROM spillway.outbox_rejected WHERE topic = $1 AND id > $2 AND code <> 'key_required'
+					ORDER BY id LIMIT $3)) RETURNING id)
 			SELECT coalesce(max(id), 0), count(*) = $3 FROM marked`, topic, afterID, outboxdb.MaxBatchRows).QueryRow(into(&lastID, &more))
 	})
 	return lastID, more, err

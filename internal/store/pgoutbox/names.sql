@@ -2,6 +2,8 @@
 --  * A replace or cancel deletes the earlier rejected rows of its name, which would otherwise undo it when they are retried.
 --    A rejected replace deletes only those that were not yet due.
 --  * An enqueue cannot take the place of an earlier replace or cancel, so it is held behind a rejected one, with the code held_name.
+--  * In a job queue, a name includes the key. The setting spillway.name_scopes maps the IDs of such rows to 1, or to 2 if the
+--    key is not known (outboxdb.NameScope). A cancel without a key applies to the rejected rows if they all have the same one.
 CREATE INDEX IF NOT EXISTS outbox_rejected_name ON spillway.outbox_rejected (topic, dedup_id, (id + 0)) WHERE dedup_id IS NOT NULL;
 CREATE INDEX IF NOT EXISTS outbox_rejected_name_holder ON spillway.outbox_rejected (topic, dedup_id, (id + 0))
   WHERE jsonb_typeof(headers) = 'array' OR code = 'held_name';
@@ -10,6 +12,7 @@ CREATE INDEX IF NOT EXISTS outbox_rejected_name_holder ON spillway.outbox_reject
 CREATE OR REPLACE FUNCTION spillway.outbox_order_names(sent bigint[], rejected bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   superseded bigint[];
+  scopes jsonb = CAST(nullif(current_setting('spillway.name_scopes', true), '') AS jsonb);
 BEGIN
   PERFORM FROM spillway.outbox_rejected WHERE dedup_id IS NOT NULL ORDER BY topic, dedup_id LIMIT 1;
   IF NOT FOUND THEN
@@ -17,13 +20,21 @@ BEGIN
   END IF;
   -- Rejected rows count too, so that retrying only the earlier row cannot bring the message back.
   SELECT array_agg(earlier.id) INTO superseded FROM (
-    SELECT o.topic, o.dedup_id, max(o.id) AS id, max(o.enqueued_at) AS enqueued_at,
-      max(o.id) FILTER (WHERE o.headers ->> 0 = 'cancel' OR n <= cardinality(sent)) AS supersedes_all_below
-    FROM unnest(sent || rejected) WITH ORDINALITY batch (id, n), LATERAL (SELECT * FROM spillway.outbox WHERE id = batch.id LIMIT 1) o
-    WHERE jsonb_typeof(o.headers) = 'array' GROUP BY o.topic, o.dedup_id
+    SELECT o.topic, o.dedup_id, scope IS NOT NULL AS by_key, CASE WHEN scope IS NOT NULL THEN o.key END AS key,
+      max(o.id) AS id, max(o.enqueued_at) AS enqueued_at,
+      max(o.id) FILTER (WHERE o.headers ->> 0 = 'cancel' OR n <= cardinality(sent)) AS supersedes_all_below,
+      max(o.id) FILTER (WHERE o.headers ->> 0 = 'cancel' AND o.key IS NULL) AS keyless_cancel
+    FROM unnest(sent || rejected) WITH ORDINALITY batch (id, n), LATERAL (SELECT * FROM spillway.outbox WHERE id = batch.id LIMIT 1) o,
+      LATERAL (SELECT scopes ->> CAST(o.id AS text) AS scope) s
+    WHERE jsonb_typeof(o.headers) = 'array' AND scope IS DISTINCT FROM '2'
+      AND (SELECT code FROM spillway.outbox_rejected WHERE id = o.id LIMIT 1) IS DISTINCT FROM 'key_required'
+    GROUP BY 1, 2, 3, 4
   ) newest, LATERAL (
-    SELECT id FROM spillway.outbox_rejected WHERE topic = newest.topic AND dedup_id = newest.dedup_id AND id + 0 < newest.id
-      AND (id + 0 < newest.supersedes_all_below OR delay > interval '0' OR deliver_at > newest.enqueued_at) OFFSET 0
+    SELECT id FROM spillway.outbox_rejected r WHERE topic = newest.topic AND dedup_id = newest.dedup_id AND id + 0 < newest.id
+      AND (id + 0 < newest.supersedes_all_below OR delay > interval '0' OR deliver_at > newest.enqueued_at)
+      AND (NOT newest.by_key OR key IS NOT DISTINCT FROM newest.key OR id + 0 < newest.keyless_cancel AND NOT EXISTS (
+        SELECT FROM spillway.outbox_rejected other WHERE other.topic = r.topic AND other.dedup_id = r.dedup_id
+          AND other.id + 0 < newest.keyless_cancel AND other.key <> r.key OFFSET 0)) OFFSET 0
   ) earlier;
   IF superseded IS NOT NULL THEN
     PERFORM spillway.outbox_resolve(superseded, '', true);

@@ -24,7 +24,7 @@ func (f *fixture) finishWith(b *outboxdb.Batch, codes ...string) {
 			rejected = append(rejected, outboxdb.Rejection{ID: row.ID, Code: codes[i]})
 		}
 	}
-	f.want("finish", f.Finish(f.ctx, b.Token, sent, rejected), nil)
+	f.want("finish", f.Finish(f.ctx, b.Token, sent, rejected, nil), nil)
 }
 
 func (f *fixture) wantRejectedIDs(want string) {
@@ -133,8 +133,8 @@ func TestACancelledReminderDoesNotComeBack(t *testing.T) {
 	s.CreateTopic("later", topics.Config{Delays: "allowed"})
 	must(f.Retry(f.ctx, Filter{}))
 	f.runUntil(s, func(s outbox.Status) bool { return s.Sent == 2 && s.Backlog+s.Rejected == 0 })
-	must(s.Named.Get(f.ctx, "later", "kept", nil))
-	_, err := s.Named.Get(f.ctx, "later", "cancelled", nil)
+	must(s.Named.Get(f.ctx, "later", "kept", nil, nil))
+	_, err := s.Named.Get(f.ctx, "later", "cancelled", nil, nil)
 	f.want("code", queue.CodeOf(err), queue.CodeDelayedNotFound)
 }
 
@@ -159,4 +159,67 @@ func TestANameMayBeANumberOrAUUID(t *testing.T) {
 		f.want(name, []string{batch.Rows[0].DedupID, batch.Rows[1].DedupID}, []string{want, want})
 		f.finish(batch)
 	}
+}
+
+func TestCancelTakesAKey(t *testing.T) {
+	f := installed(t)
+	const id = "11111111-2222-3333-4444-555555555555"
+	f.exec(`SELECT spillway.cancel('t', 'n', 'k'), spillway.cancel('t', 17, key => 5), spillway.cancel('t', 'n', '` + id + `'::uuid),
+		spillway.cancel('t', '` + id + `'::uuid, 'k'::varchar), spillway.cancel('t', 17, 'k'), spillway.cancel('t', 'n', NULL)`)
+	var got []string
+	for _, row := range f.take().Rows {
+		got = append(got, string(row.Action)+":"+row.DedupID+":"+row.Key)
+	}
+	f.want("rows", got, []string{"cancel:n:k", "cancel:17:5", "cancel:n:" + id, "cancel:" + id + ":k", "cancel:17:k", "cancel:n:"})
+	f.wantRefused(`SELECT spillway.cancel('t', 'n', now())`, "22023", "spillway.cancel: key")
+}
+
+func TestNamesOfAJobQueueIncludeTheKey(t *testing.T) {
+	const a, b = `replace('t', 'n', 'b', key => 'a')`, `replace('t', 'n', 'b', key => 'b')`
+	for _, c := range []struct {
+		earlier, call, code string
+		scope               outboxdb.NameScope
+		rejected            string
+	}{
+		{b, `cancel('t', 'n', 'a')`, "", outboxdb.ScopeTopic, ""},
+		{b, `cancel('t', 'n', 'a')`, "", outboxdb.ScopeKey, "1"},
+		{b, `replace('t', 'n', 'b', key => 'b')`, "", outboxdb.ScopeKey, "2"},
+		{b, `cancel('t', 'n')`, "", outboxdb.ScopeKey, "1 2"},
+		{`enqueue('t', 'b', key => 'a', dedup_id => 'n')`, `cancel('t', 'n')`, "", outboxdb.ScopeKey, ""},
+		{`enqueue('t', 'b', key => 'a', dedup_id => 'n')`, `cancel('t', 'n')`, outboxdb.CodeKeyRequired, outboxdb.ScopeKey, "1 2 3"},
+		{`enqueue('t', 'b', dedup_id => 'n')`, `replace('t', 'n', 'b')`, "", outboxdb.ScopeAlone, "1 2"},
+	} {
+		f := installed(t)
+		f.exec(`SELECT spillway.` + c.earlier + `, spillway.` + a)
+		f.want("finish", f.Finish(f.ctx, f.take().Token, nil, []outboxdb.Rejection{{ID: 1, Code: "x"}, {ID: 2, Code: "x"}}, nil), nil)
+		f.exec(`SELECT spillway.` + c.call)
+		sent, rejected, scopes := []int64{3}, []outboxdb.Rejection(nil), map[int64]outboxdb.NameScope{}
+		if c.code != "" {
+			sent, rejected = nil, []outboxdb.Rejection{{ID: 3, Code: c.code}}
+		}
+		if c.scope != outboxdb.ScopeTopic {
+			scopes[3] = c.scope
+		}
+		f.want("finish", f.Finish(f.ctx, f.take().Token, sent, rejected, scopes), nil)
+		f.wantRejectedIDs(c.rejected)
+	}
+}
+
+func TestRejectedRowHoldsItsNameForItsKey(t *testing.T) {
+	f := installed(t)
+	f.exec(`SELECT spillway.replace('t', 'n', 'b', key => 'a')`)
+	f.finishWith(f.take(), "too_large")
+	f.exec(`SELECT spillway.enqueue('t', 'b', key => 'a', dedup_id => 'n'), spillway.enqueue('t', 'b', key => 'b', dedup_id => 'n')`)
+	rows := f.take().Rows
+	f.want("held", []bool{rows[0].NameHeldForKey, rows[1].NameHeldForKey, rows[1].NameHeld}, "[true false true]")
+}
+
+func TestRowThatNeedsAKeyIsNotRetriedWithItsTopic(t *testing.T) {
+	f := installed(t)
+	f.exec(`SELECT spillway.cancel('t', 'n'), spillway.cancel('t', 'other')`)
+	f.finishWith(f.take(), outboxdb.CodeKeyRequired, "sealed")
+	_, _, err := f.RetryTopic(f.ctx, "t", 0)
+	f.want("retry", err, nil)
+	f.finishWith(f.take(), "")
+	f.wantRejectedIDs("1")
 }

@@ -98,7 +98,11 @@ const rowsSQL = `SELECT o.id, n - 1, topic, coalesce(key, ''), body,
 		coalesce(headers ->> 0, ''),
 		CASE WHEN dedup_id IS NOT NULL AND spillway.outbox_version() > 1 THEN (
 			SELECT r.id < o.id FROM spillway.outbox_rejected r WHERE r.topic = o.topic AND r.dedup_id = o.dedup_id
-			AND (jsonb_typeof(r.headers) = 'array' OR r.code = 'held_name') ORDER BY r.id + 0 LIMIT 1) END IS TRUE
+			AND (jsonb_typeof(r.headers) = 'array' OR r.code = 'held_name') ORDER BY r.id + 0 LIMIT 1) END IS TRUE,
+		CASE WHEN dedup_id IS NOT NULL AND spillway.outbox_version() > 1 THEN (
+			SELECT r.id < o.id FROM spillway.outbox_rejected r WHERE r.topic = o.topic AND r.dedup_id = o.dedup_id
+			AND (jsonb_typeof(r.headers) = 'array' OR r.code = 'held_name') AND r.key IS NOT DISTINCT FROM o.key
+			ORDER BY r.id + 0 LIMIT 1) END IS TRUE
 	FROM unnest($1::bigint[]) WITH ORDINALITY batch (id, n), LATERAL (SELECT * FROM spillway.outbox WHERE id = batch.id LIMIT 1) o ORDER BY n`
 
 // readRows has a transaction of its own, so that no lock is held while the bodies are transferred. collision is the result
@@ -115,12 +119,15 @@ func (db *DB) readRows(ctx context.Context, ids []int64) (found []outboxdb.Row, 
 }
 
 // Finish implements outboxdb.Source.
-func (db *DB) Finish(ctx context.Context, token string, sent []int64, rejected []outboxdb.Rejection) error {
+func (db *DB) Finish(ctx context.Context, token string, sent []int64, rejected []outboxdb.Rejection, scopes map[int64]outboxdb.NameScope) error {
 	ids, codes, reasons := make([]int64, len(rejected)), make([]string, len(rejected)), make([]string, len(rejected))
 	for i, r := range rejected {
 		ids[i], codes[i], reasons[i] = r.ID, r.Code, r.Reason
 	}
 	return db.transact(ctx, callTimeout, func(b *pgx.Batch) {
+		if len(scopes) > 0 { // names.sql reads the setting; earlier versions of the outbox ignore it, but would refuse an argument
+			b.Queue(`SELECT set_config('spillway.name_scopes', CAST(CAST($1 AS jsonb) AS text), true)`, scopes)
+		}
 		b.Queue(`SELECT spillway.outbox_finish($1, $2, $3, $4, $5)`, token, sent, ids, codes, reasons)
 	})
 }

@@ -15,7 +15,7 @@ func TestLateOutboxCallsChangeNothing(t *testing.T) {
 	first := f.take()
 	f.exec(`SELECT spillway.enqueue('t', 'b')`)
 	f.want("pending batch", f.take(), first)
-	f.want("finish", f.Finish(f.ctx, first.Token, nil, nil), nil)
+	f.want("finish", f.Finish(f.ctx, first.Token, nil, nil, nil), nil)
 	f.finish(first)
 	f.take()
 	f.finish(first)
@@ -101,7 +101,7 @@ func TestRejectedRowHoldsItsKey(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := installed(t)
 			f.exec(`SELECT spillway.enqueue('t', '1', 'k')`)
-			f.want("finish", f.Finish(f.ctx, f.take().Token, nil, []outboxdb.Rejection{{ID: 1, Code: "invalid", Reason: "why"}}), nil)
+			f.want("finish", f.Finish(f.ctx, f.take().Token, nil, []outboxdb.Rejection{{ID: 1, Code: "invalid", Reason: "why"}}, nil), nil)
 			f.exec(`SELECT spillway.enqueue('t', '2', 'k'), spillway.enqueue('t', 'key', 'l'), spillway.enqueue('u', 'topic', 'k')`)
 			f.want("bodies", f.drain(), "[key topic]")
 			f.want("stats", must(f.Stats(f.ctx)), outboxdb.Stats{Rejected: 2, RejectedTopic: "t", RejectedReason: "why"})

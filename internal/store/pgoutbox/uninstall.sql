@@ -10,7 +10,7 @@ BEGIN
   IF to_regclass('spillway.outbox') IS NULL THEN
     RETURN;
   END IF;
-  IF spillway.outbox_version() > 2 THEN
+  IF spillway.outbox_version() > 3 THEN
     RAISE 'a newer version of the Spillway outbox is installed';
   END IF;
   outbox_schema = 'spillway';

@@ -9,7 +9,11 @@ import (
 )
 
 func (s *server) getNamed(c *requestContext) error {
-	msg, err := s.sys.Named.Get(c.Context(), c.topic, c.query.text("name"), c.bodyBytes)
+	key, err := c.query.key()
+	if err != nil {
+		return err
+	}
+	msg, err := s.sys.Named.Get(c.Context(), c.topic, c.query.text("name"), key, c.bodyBytes)
 	if err != nil {
 		return err
 	}
@@ -59,5 +63,9 @@ func (s *server) cancelNamed(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	return c.noContent(s.sys.Named.Cancel(c.Context(), c.topic, c.query.text("name"), idempotency.IdempotencyKey))
+	key, err := c.query.key()
+	if err != nil {
+		return err
+	}
+	return c.noContent(s.sys.Named.Cancel(c.Context(), c.topic, c.query.text("name"), key, idempotency.IdempotencyKey))
 }

@@ -168,12 +168,8 @@ func searchOf(c *requestContext) (_ *logread.Search, err error) {
 	if q.has("text") && q.has("newest_first") && !newestFirst {
 		return nil, queue.Invalid("newest_first", nil, "cannot be false with text: bodies are searched from the newest")
 	}
-	// The + of base64 that was not escaped as %2B has become a space.
-	if search.Key, err = keyOf(q.text("key"), strings.ReplaceAll(q.text("key_base64"), " ", "+")); err != nil {
+	if search.Key, err = q.key(); err != nil {
 		return nil, err
-	}
-	if len(search.Key) == 0 && (q.has("key") || q.has("key_base64")) {
-		return nil, queue.Invalid("key", nil, "must not be empty")
 	}
 	if q.has("header") {
 		name, value, ok := strings.Cut(search.Header, ":")
@@ -294,4 +290,14 @@ func (s *server) frames(r *http.Request, deliveries []logview.Delivery) []*wire.
 		out[i] = s.frameOf(r, &deliveries[i])
 	}
 	return out
+}
+
+// key parses the parameters key and key_base64. It returns nil if both are absent.
+func (q query) key() ([]byte, error) {
+	// The + of base64 that was not escaped as %2B has become a space.
+	key, err := keyOf(q.text("key"), strings.ReplaceAll(q.text("key_base64"), " ", "+"))
+	if err == nil && len(key) == 0 && (q.has("key") || q.has("key_base64")) {
+		return nil, queue.Invalid("key", nil, "must not be empty")
+	}
+	return key, err
 }

@@ -45,6 +45,17 @@ class NamedTest(unittest.TestCase):
         overdue = client.replace_named(topic, NAME, "d", deliver_at=datetime(2001, 1, 1, tzinfo=UTC))
         self.assertEqual((overdue["replaced"], "id" in overdue), (True, True))
 
+    def test_each_key_of_a_job_queue_has_its_own_names(self) -> None:
+        client, queue = self.client, self.topic + ".queue"
+        client.job_queue(queue)
+        text, binary = "a&b +é", b"\xfb\xff"
+        client.replace_named(queue, NAME, "text", delay=60, key=text)
+        self.assertFalse(client.replace_named(queue, NAME, "binary", delay=60, key=binary)["replaced"])
+        self.assertRaisesRegex(InvalidArgumentError, "several keys", client.cancel_named, queue, NAME)
+        self.assertEqual(client.get_named(queue, NAME, key=text).body, b"text")
+        self.assertIs(client.cancel_named(queue, NAME, key=binary), True)
+        self.assertEqual(client.get_named(queue, NAME).body, b"text")
+
     def test_replace_get_and_cancel(self) -> None:
         client, topic = self.client, self.topic
         self.assertFalse(client.replace_named(topic, NAME, b"\xff", delay=60)["replaced"])

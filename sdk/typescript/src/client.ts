@@ -1,8 +1,8 @@
 // The calls of the HTTP API, with retries.
 import { change, isFixed, remove } from "./changes.js";
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
-import { cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
-import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
+import { cancel, edit, keyQuery, replaceNamed, toDelayedMessage } from "./delayed.js";
+import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, NameOptions, ReplaceOptions } from "./delayed.js";
 import { fromEnvironment } from "./environment.js";
 import { isRetryable, JobCancelledError, type Results, toError, unexpectedResponse } from "./errors.js";
 import { TIMEOUT } from "./http.js";
@@ -38,9 +38,9 @@ const scheduleRoute = (topic: string, name: string): string => `${route(topic)}/
 const delayedRoute = (topic: string, id: string): string => `${route(topic)}/delayed/${pathPart("id", id)}`;
 const redriveRoute = (topic: string, id: string): string => `${route(topic)}/redrive/${pathPart("id", id)}`;
 
-function namedRoute(topic: string, name: string): string {
+function namedRoute(topic: string, name: string, query = ""): string {
   validate({ name }, { name: STRING });
-  return `${route(topic)}/named?name=${encodeURIComponent(name)}`;
+  return `${route(topic)}/named?name=${encodeURIComponent(name)}${query}`;
 }
 
 function jobQuery(topic: string, subscription: string, id: string, resultTopic?: string): JobQuery {
@@ -330,14 +330,15 @@ export class Client {
   /**
    * Schedules a message under a name, in place of the waiting message of that name if there is one.
    * The name becomes the message's `dedup_id`, but the message is never dropped as a duplicate.
+   * In a job queue, `key` also selects the waiting job, as in `NameOptions`.
    */
   async replaceNamed(topic: string, name: string, body: string | Uint8Array, options: ReplaceOptions = {}): Promise<api.ReplaceResult> {
     return replaceNamed({ connection: this.#connection, topic }, namedRoute(topic, name), body, options);
   }
 
   /** Returns the waiting message of that name. Throws a NotFoundError, or a ConflictError if it has become due. */
-  async getNamed<T = unknown>(topic: string, name: string): Promise<DelayedMessage<T>> {
-    return toDelayedMessage(await this.call("GET", namedRoute(topic, name)));
+  async getNamed<T = unknown>(topic: string, name: string, options: NameOptions = {}): Promise<DelayedMessage<T>> {
+    return toDelayedMessage(await this.call("GET", namedRoute(topic, name, keyQuery("getNamed", options))));
   }
 
   /**
@@ -345,8 +346,8 @@ export class Client {
    * Returns false if there is none, or if it has become due. An error, such as a NotFoundError for a missing topic, means that
    * the message may still be waiting.
    */
-  async cancelNamed(topic: string, name: string): Promise<boolean> {
-    return cancel(this.#connection, namedRoute(topic, name));
+  async cancelNamed(topic: string, name: string, options: NameOptions = {}): Promise<boolean> {
+    return cancel(this.#connection, namedRoute(topic, name, keyQuery("cancelNamed", options)));
   }
 
   /** Works like `getNamed`, with the `delayed_id` that sending the message returned. */

@@ -43,6 +43,14 @@ export type ReplaceOptions = {
   ttl?: number;
 };
 
+export type NameOptions = {
+  /**
+   * The job's key in a job queue, where each key has its own names. Without it, the call throws an InvalidArgumentError if several
+   * keys use the name. Other topics refuse a key.
+   */
+  key?: string | Uint8Array;
+};
+
 /** The changes to a delayed message. Omitted fields stay as they are. */
 export type DelayedEdit = {
   body?: string | Uint8Array;
@@ -102,6 +110,12 @@ export function toDelayedMessage<T>(entry: DelayedEntry): DelayedMessage<T> {
       return JSON.parse(new TextDecoder().decode(body)) as T;
     },
   };
+}
+
+/** Returns the end of the query that selects a key's name. */
+export function keyQuery(call: string, options: NameOptions): string {
+  validateOptions(call, options, { key: MESSAGE_OPTIONS.key! });
+  return options.key?.length ? `&key_base64=${encodeURIComponent(toBase64(options.key))}` : "";
 }
 
 export async function replaceNamed(

@@ -4,7 +4,7 @@ export { Client, type JobReference } from "./client.js";
 export type { ClientOptions } from "./connection.js";
 export { Consumer, type ConsumerHealth } from "./consumer.js";
 export type { ConsumerOptions } from "./consumer-options.js";
-export type { DelayedEdit, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
+export type { DelayedEdit, DelayedMessage, EditResult, NameOptions, ReplaceOptions } from "./delayed.js";
 export {
   AuthError,
   CertificateError,

@@ -15,6 +15,18 @@ beforeEach(async () => {
   await client.createTopic(topic, { delays: "allowed", dedup_window: 600 });
 });
 
+test("each key of a job queue has its own names", async () => {
+  const [queue, text, binary] = [`${topic}.queue`, "a&b +é", new Uint8Array([251, 255])];
+  await client.jobQueue(queue);
+  await client.replaceNamed(queue, name, "text", { delay: 60, key: text });
+  assert.equal((await client.replaceNamed(queue, name, "binary", { delay: 60, key: binary })).replaced, false);
+  await assert.rejects(client.cancelNamed(queue, name), /several keys/);
+  await assert.rejects(client.cancelNamed(queue, name, { kye: text } as never), /no option kye/);
+  assert.equal((await client.getNamed(queue, name, { key: text })).body.toString(), "text");
+  assert.equal(await client.cancelNamed(queue, name, { key: binary }), true);
+  assert.equal((await client.getNamed(queue, name)).body.toString(), "text");
+});
+
 test("replace, get and cancel", async () => {
   assert.equal((await client.replaceNamed(topic, name, new Uint8Array([255]), { delay: 60 })).replaced, false);
   const result = await client.replaceNamed(topic, name, '{"n":2}', { delay: 120, key: "k", headers: { a: "b" }, ttl: 600 });

@@ -235,6 +235,6 @@ func TestOutboxMigrationWithAlembicAndAsyncpg(t *testing.T) {
 	must(t, err)
 	address.Scheme, address.RawQuery = "postgresql+asyncpg", ""
 	out := run(t, dir, []string{python + "/python", "-c", alembicProgram, address.String(), "up.sql", "down.sql"}, "PYTHONPATH="+tools+"/alembic")
-	expectValue(t, "version", out, "2\n")
+	expectValue(t, "version", out, "3\n")
 	expectValue(t, "the outbox is removed", database.Holds("to_regnamespace('spillway') IS NULL"), true)
 }

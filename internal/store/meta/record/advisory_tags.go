@@ -12,6 +12,7 @@ const (
 	MonitoredSchedules   Monitored   = 4
 	expiredDelayedTag    AdvisoryTag = 5
 	pendingRetentionTag  AdvisoryTag = 6
+	queueWideDedupTag    AdvisoryTag = 7
 )
 
 // The entries of a Subscription.

@@ -10,6 +10,9 @@ import (
 
 const (
 	dedupPrefix = "dd/"
+	dedupSK     = "id"
+	// jobKeySeparator joins the two parts of a JobDedupHash.
+	jobKeySeparator = "."
 	// dedupSlack is how long a record outlives its window and its delayed messages.
 	dedupSlack = queue.ProducerWindow + queue.ClockSlack
 )
@@ -31,7 +34,7 @@ type Dedup struct {
 	// Visible is its publish time.
 	Visible, Expires queue.Millis
 	// RequestID, unless 0, identifies the request that another server forwarded the message in. If that server gets no response
-	// and repeats the request, it can tell its own message from a duplicate.
+	// and repeats the request, it can tell its own message from a duplicate. In a job queue, so can every idempotent request.
 	RequestID uint64
 	// Waiting lists the delayed messages with this ID that the fields above do not describe: those of earlier windows, and the
 	// record's own if an edit has postponed it. See Named.
@@ -96,9 +99,10 @@ func (c DedupCommit) Outcome(topic queue.TopicID) *DedupOutcome {
 	return &DedupOutcome{Topic: topic, Commit: name, Expires: c.Expires()}
 }
 
-// DedupKey returns the key of a dedup ID's record.
+// DedupKey returns the key of a dedup ID's record. The records of one ID in a job queue share a partition.
 func DedupKey(topic queue.TopicID, hash string) meta.Key {
-	return meta.Key{PK: dedupPrefix + string(topic) + "/" + hash, SK: "id"}
+	id, _, _ := strings.Cut(hash, jobKeySeparator)
+	return meta.Key{PK: dedupPrefix + string(topic) + "/" + id, SK: dedupSK + hash[len(id):]}
 }
 
 func splitDedupKey(key meta.Key) (topic queue.TopicID, name string) {
@@ -123,6 +127,7 @@ func (d *Dedup) ExpiresAt() queue.Millis {
 
 func (d *Dedup) setKey(key meta.Key) bool {
 	d.Topic, d.Hash = splitDedupKey(key)
+	d.Hash += strings.TrimPrefix(key.SK, dedupSK)
 	return d.Key() == key
 }
 

@@ -28,6 +28,11 @@ func DedupHash(id, scope []byte) string {
 	return hex.EncodeToString(sum[:16])
 }
 
+// JobDedupHash returns the Dedup.Hash of an ID in a job queue, where it applies only to the job's key. That may be empty.
+func JobDedupHash(id, key []byte) string {
+	return DedupHash(id, nil) + jobKeySeparator + DedupHash(nil, key)
+}
+
 // HasWindow reports whether the record can make other messages duplicates. Otherwise it only holds a name.
 func (d *Dedup) HasWindow() bool { return d.Commit.Until > d.Commit.Created }
 

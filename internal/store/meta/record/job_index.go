@@ -196,10 +196,16 @@ func NewResultIndex(sub *Subscription, segment queue.SegmentID, now queue.Millis
 	}
 }
 
+// CancelledJobKey returns the key that PutCancelledJob writes. Another outcome of the job or of a neighbor may be there instead.
+func CancelledJobKey(sub *Subscription, job queue.MessageID) meta.Key {
+	return ResultIndexID(sub, job.Segment).key(uint64(job.Offset))
+}
+
 // PutCancelledJob returns the unconditional op that records the cancellation of a job. It must be in the one transaction that ends the job.
-func PutCancelledJob(sub *Subscription, id queue.MessageID, details JobDetails, now queue.Millis, ids *queue.IDs) meta.Op {
+// The record also frees the job's dedup ID, so it lasts at least for the topic's dedup window.
+func PutCancelledJob(topic *Topic, sub *Subscription, id queue.MessageID, details JobDetails, now queue.Millis, ids *queue.IDs) meta.Op {
 	index := NewResultIndex(sub, id.Segment, now)
-	index.Outcome = JobsCancelled
+	index.Outcome, index.Expires = JobsCancelled, max(index.Expires, now.Add(topic.Config.DedupWindow))
 	return index.Puts([]IndexedJob{{Position: uint64(id.Offset), JobDetails: details}}, ids)[0]
 }
 

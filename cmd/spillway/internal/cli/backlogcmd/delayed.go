@@ -44,11 +44,11 @@ func delayedList(env *app.Env) *cobra.Command {
 }
 
 func delayedShow(env *app.Env) *cobra.Command {
-	var name string
+	var by nameFlags
 	c := env.APICommand("show TOPIC [ID]", "Show one delayed message", func(ctx context.Context, s *app.Connection, args []string) (err error) {
 		var m *client.Received
-		if name != "" {
-			m, err = s.Client.GetNamed(ctx, args[0], name)
+		if by.name != "" {
+			m, err = s.Client.GetNamedWithKey(ctx, args[0], by.name, []byte(by.key))
 		} else {
 			m, err = s.Client.GetDelayed(ctx, args[0], args[1])
 			err = suggestNameFlag(err, args[1])
@@ -59,7 +59,7 @@ func delayedShow(env *app.Env) *cobra.Command {
 		return printMessage(ctx, s, m)
 	})
 	c.Example = "  spillway delayed show mail --name cart/42"
-	return addNameFlag(c, &name)
+	return addNameFlag(c, &by)
 }
 
 func printMessage(ctx context.Context, s *app.Connection, m *client.Received) error {
@@ -67,7 +67,8 @@ func printMessage(ctx context.Context, s *app.Connection, m *client.Received) er
 }
 
 func delayedEdit(env *app.Env) *cobra.Command {
-	var name, ifVersion string
+	var by nameFlags
+	var ifVersion string
 	var content contentFlags
 	var delay units.Duration
 	var deliverAt app.DeliverAt
@@ -91,7 +92,7 @@ func delayedEdit(env *app.Env) *cobra.Command {
 			if c.Flags().Changed("if-version") {
 				edit.IfVersion = &ifVersion
 			}
-			id, err := selectedID(ctx, s, args, name)
+			id, err := selectedID(ctx, s, args, by)
 			if err != nil {
 				return err
 			}
@@ -108,7 +109,7 @@ func delayedEdit(env *app.Env) *cobra.Command {
 	fs.Var(&delay, "delay", "new delay, counted from when the message was produced; 0s delivers it now")
 	fs.StringVar(&ifVersion, "if-version", "", "fail unless the message still has this `version`, as delayed show --output json prints it")
 	deliverAt.Register(fs, "the message")
-	return app.AsUpdate(addNameFlag(c, &name), "name", "if-version")
+	return app.AsUpdate(addNameFlag(c, &by), "name", "key-value", "if-version")
 }
 
 // contentFlags are the flags that give a delayed message its body and headers.
@@ -159,7 +160,7 @@ func readBodyFile(env *app.Env, path string) ([]byte, error) {
 }
 
 func delayedCancel(env *app.Env) *cobra.Command {
-	var name string
+	var by nameFlags
 	c := env.APICommand("cancel TOPIC [ID]...", "Cancel delayed messages", func(ctx context.Context, s *app.Connection, args []string) error {
 		warnIfUnknown := func(err error) error {
 			if errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, context.DeadlineExceeded) {
@@ -167,9 +168,9 @@ func delayedCancel(env *app.Env) *cobra.Command {
 			}
 			return err
 		}
-		if name != "" {
-			result, err := s.Client.CancelNamed(ctx, args[0], name)
-			return env.NotifyOnSuccess(cmp.Or(warnIfUnknown(err), result.Reason), "cancelled delayed message %q", name)
+		if by.name != "" {
+			result, err := s.Client.CancelNamedWithKey(ctx, args[0], by.name, []byte(by.key))
+			return env.NotifyOnSuccess(cmp.Or(warnIfUnknown(err), result.Reason), "cancelled delayed message %q", by.name)
 		}
 		ids := args[1:]
 		var failed uint64
@@ -186,12 +187,12 @@ func delayedCancel(env *app.Env) *cobra.Command {
 		return first
 	})
 	c.Example = "  spillway delayed cancel mail --name cart/42"
-	return env.Destructive(addNameFlag(c, &name), func(ctx context.Context, s *app.Connection, args []string) (app.Loss, error) {
-		if name == "" {
+	return env.Destructive(addNameFlag(c, &by), func(ctx context.Context, s *app.Connection, args []string) (app.Loss, error) {
+		if by.name == "" {
 			return cancelLoss(ctx, s, args)
 		}
-		_, err := s.Client.PreviewNamed(ctx, args[0], name, 0)
-		return app.Loss{Messages: 1, Effect: fmt.Sprintf("permanently cancel the delayed message %q of topic %s", name, args[0])}, err
+		_, err := by.preview(ctx, s, args[0])
+		return app.Loss{Messages: 1, Effect: fmt.Sprintf("permanently cancel the delayed message %q of topic %s", by.name, args[0])}, err
 	})
 }
 

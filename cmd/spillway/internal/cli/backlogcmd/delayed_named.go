@@ -17,9 +17,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// nameFlags select a delayed message by its name.
+type nameFlags struct{ name, key string }
+
+func (f *nameFlags) preview(ctx context.Context, s *app.Connection, topic string) (*client.Received, error) {
+	return s.Client.PreviewNamedWithKey(ctx, topic, f.name, []byte(f.key), 0)
+}
+
 // addNameFlag lets a command that takes TOPIC and optional IDs select a message by its name instead, and requires one of the two.
-func addNameFlag(c *cobra.Command, name *string) *cobra.Command {
-	c.Flags().StringVar(name, "name", "", "select the message by its `name` instead of by its ID")
+func addNameFlag(c *cobra.Command, f *nameFlags) *cobra.Command {
+	c.Flags().StringVar(&f.name, "name", "", "select the message by its `name` instead of by its ID")
+	c.Flags().StringVar(&f.key, "key-value", "", "in a job queue, the `key` of the job with that --name")
 	validateArgs := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
 		if err := validateArgs(c, args); err != nil {
@@ -28,22 +36,24 @@ func addNameFlag(c *cobra.Command, name *string) *cobra.Command {
 		switch byName := c.Flags().Changed("name"); {
 		case byName && len(args) > 1:
 			return exit.Usagef("specify either ID or --name, not both")
-		case byName && *name == "":
+		case byName && f.name == "":
 			return exit.Usagef("--name: must not be empty")
+		case !byName && c.Flags().Changed("key-value"):
+			return exit.Usagef("--key-value: needs --name")
 		case !byName && len(args) == 1:
 			return exit.Usagef("missing argument ID, or --name")
 		}
-		return nil
+		return app.RejectEmpty(c.Flags(), "key-value")
 	}
 	return c
 }
 
 // selectedID returns the ID in TOPIC [ID], or that of the waiting message with the given name.
-func selectedID(ctx context.Context, s *app.Connection, args []string, name string) (string, error) {
-	if name == "" {
+func selectedID(ctx context.Context, s *app.Connection, args []string, by nameFlags) (string, error) {
+	if by.name == "" {
 		return args[1], nil
 	}
-	m, err := s.Client.PreviewNamed(ctx, args[0], name, 0)
+	m, err := by.preview(ctx, s, args[0])
 	if err != nil {
 		return "", err
 	}
@@ -101,7 +111,7 @@ nothing of the old one. Without --delay or --deliver-at, the topic's default del
 	fs := c.Flags()
 	fs.StringVar(&name, "name", "", "`name` of the message, at most 128 bytes")
 	content.register(fs, "header as `name=value`; may be repeated")
-	fs.StringVar(&key, "key-value", "", "`key` of the message")
+	fs.StringVar(&key, "key-value", "", "`key` of the message; in a job queue, also of the one that it replaces")
 	fs.Var(&delay, "delay", "delay, counted from now")
 	deliverAt.Register(fs, "the message")
 	fs.Var(&ttl, "ttl", "time to live, counted from now")

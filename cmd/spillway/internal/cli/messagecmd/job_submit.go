@@ -69,7 +69,7 @@ can get it as a URL. To submit one job for each line or row of a file, use "spil
 	fs.StringVar(&f.key, "key", "", "the job's `key`, such as a customer; keys share the workers fairly")
 	fs.StringArrayVar(&f.headers, "header", nil, "header of the job, as `name=value`; may be repeated")
 	fs.StringVar(&f.contentType, "content-type", "", "media `type` of the body; auto takes it from the extension of FILE")
-	fs.StringVar(&f.dedupID, "dedup-id", "", "deduplication `id`; a repeat within the queue's --dedup-window prints the ID of the first job")
+	fs.StringVar(&f.dedupID, "dedup-id", "", "deduplication `id`; a repeat with the same --key within the queue's --dedup-window prints the ID of the first job")
 	fs.Var(&f.delay, "delay", "how long the job waits before it can start")
 	f.deliverAt.Register(fs, "the job")
 	fs.Var(&f.ttl, "ttl", "time to live of the job")

@@ -314,22 +314,26 @@ class AsyncClient(BaseClient):
 
         The name becomes the message's `dedup_id`, but the message is never dropped as a duplicate. It is due after
         `delay`, or at `deliver_at`, where a past time means now. Without either, the topic's default delay applies,
-        which is normally to deliver at once.
+        which is normally to deliver at once. In a job queue, `key` also selects the waiting job, as in `get_named`.
         """
         options = {"delay": delay, "deliver_at": deliver_at, "headers": headers, "ttl": ttl}
         return await replace_named(self, topic, name, body, key, options)
 
-    async def get_named(self, topic: str, name: str) -> DelayedMessage:
-        """Returns the waiting message of that name. Raises NotFoundError, or ConflictError if it has become due."""
-        return delayed_message(await self._call("GET", named_route(topic, name)))
+    async def get_named(self, topic: str, name: str, *, key: str | bytes = b"") -> DelayedMessage:
+        """Returns the waiting message of that name. Raises NotFoundError, or ConflictError if it has become due.
 
-    async def cancel_named(self, topic: str, name: str) -> bool:
+        In a job queue each key has its own names. Without `key`, the call raises InvalidArgumentError if several keys
+        use the name. Other topics refuse a key.
+        """
+        return delayed_message(await self._call("GET", named_route(topic, name, key)))
+
+    async def cancel_named(self, topic: str, name: str, *, key: str | bytes = b"") -> bool:
         """Cancels the waiting message of that name, so that it is never delivered, and frees the name.
 
         Returns False if there is none, or if it has become due. An exception, such as NotFoundError for a missing
-        topic, means that the message may still be waiting.
+        topic, means that the message may still be waiting. `key` is as in `get_named`.
         """
-        return await cancel(self, named_route(topic, name))
+        return await cancel(self, named_route(topic, name, key))
 
     async def get_delayed(self, topic: str, delayed_id: str) -> DelayedMessage:
         """Works like `get_named`, with the `delayed_id` that sending the message returned."""

@@ -80,9 +80,13 @@ def delayed_route(topic: str, delayed_id: str) -> str:
     return f"{route(topic)}/delayed/{escape('delayed message', delayed_id)}"
 
 
-def named_route(topic: str, name: str) -> str:
+def named_route(topic: str, name: str, key: str | bytes = b"") -> str:
     validate_text("name", name)
-    return f"{route(topic)}/named?name={quote(name, safe='')}"
+    path = f"{route(topic)}/named?name={quote(name, safe='')}"
+    if isinstance(key, bytes):
+        return f"{path}&key_base64={quote(b64encode(key), safe='')}" if key else path
+    validate_text("key", key)
+    return f"{path}&key={quote(key, safe='')}" if key else path
 
 
 async def replace_named(
