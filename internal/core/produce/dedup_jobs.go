@@ -7,7 +7,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -72,9 +71,19 @@ func (d *deduplicator) omitFreedIDs(ctx context.Context, records map[int]*record
 	return err
 }
 
+// workers returns the job queue's subscription, or nil if that has been deleted.
+func (a *attempt) workers() *record.Subscription {
+	for _, sub := range a.topic.Subscriptions {
+		if sub.JobQueue {
+			return sub
+		}
+	}
+	return nil
+}
+
 // followJobs advances the traces as far as the job index leads. It makes one batched read, and another for each promotion or retry.
 func (a *attempt) followJobs(ctx context.Context, traces []*jobTrace) error {
-	workers := a.topic.Subscriptions[wire.JobQueueSubscription]
+	workers := a.workers()
 	for workers != nil && len(traces) > 0 {
 		keys := make([][]meta.Key, len(traces))
 		for i, t := range traces {

@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -99,7 +98,7 @@ func (a *attempt) refOf(ctx context.Context, id queue.MessageID) (_ *record.Ref,
 
 // keyOfEndedJob returns the key that the record of a job's outcome has.
 func (a *attempt) keyOfEndedJob(ctx context.Context, id queue.MessageID) (_ record.KeyHash, known bool, _ error) {
-	workers := a.topic.Subscriptions[wire.JobQueueSubscription]
+	workers := a.workers()
 	if workers == nil {
 		return 0, false, nil
 	}

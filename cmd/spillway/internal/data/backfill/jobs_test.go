@@ -120,7 +120,11 @@ func TestDuplicatesAreCountedOrSkipped(t *testing.T) {
 		jobs := f.jobs()
 		jobs.SkipDuplicates = skip
 		for _, m := range []client.Message{
-			{Body: []byte("a")}, {Body: []byte("a")}, {Key: []byte("k"), Body: []byte("a")}, {Body: []byte("b"), DedupID: "1"}, {Body: []byte("c"), DedupID: "1"},
+			{Body: []byte("a")},
+			{Body: []byte("a")},
+			{Key: []byte("k"), Body: []byte("a")},
+			{Body: []byte("b"), DedupID: "1"},
+			{Body: []byte("c"), DedupID: "1"},
 			{Key: []byte("k"), Body: []byte("b"), DedupID: "1"},
 		} {
 			f.must(jobs.Add(m))
