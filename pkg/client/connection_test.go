@@ -75,7 +75,7 @@ func TestEndlessResponseIsReadUpToLimit(t *testing.T) {
 	}
 }
 
-func TestRequestThatTimesOutNeverReusesItsConnection(t *testing.T) {
+func TestRequestThatTimesOutNeverReusesItsConnection_Slow(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		http2, byCaller bool

@@ -81,7 +81,8 @@ func (t *target) runBatch(ctx, handlers context.Context, messages []eventMessage
 			response.Failures = append(response.Failures, itemFailure{m.itemID})
 			continue
 		}
-		if errs[i] = t.runMessage(ctx, handlers, m, response); errs[i] != nil {
+		errs[i] = t.runMessage(ctx, handlers, m, response)
+		if errs[i] != nil {
 			response.Failures = append(response.Failures, itemFailure{m.itemID})
 			failedKeys[key] = m.ordered && key != ""
 			t.reportResult(m.Received, errs[i])
