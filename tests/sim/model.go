@@ -124,6 +124,7 @@ type loggedMessage struct {
 	uid        string
 	edit       int
 	checksum   uint32 // of the whole body
+	size       int
 	visible    queue.Millis
 	expires    queue.Millis
 	key        string
@@ -363,7 +364,7 @@ func expiryOf(ref *record.Ref, rec *batch.Record) queue.Millis {
 // messageOf returns the part of a loggedMessage that follows from its key and body.
 func messageOf(key, body []byte) loggedMessage {
 	uid, edit := uidOf(body)
-	return loggedMessage{uid: uid, edit: edit, checksum: crc32.ChecksumIEEE(body), key: string(key)}
+	return loggedMessage{uid: uid, edit: edit, checksum: crc32.ChecksumIEEE(body), size: len(body), key: string(key)}
 }
 
 // sameBody reports whether two messages have the same body.

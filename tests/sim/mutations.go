@@ -30,7 +30,7 @@ func Mutations() []Mutation {
 	}
 	all = slices.Concat(all, floodMutations(), forwardMutations(), fanOutMutations(), rateMutations(), failoverMutations(), signalMutations())
 	all = slices.Concat(all, namedMutations(), revertMutations(), activityMutations(), distributionMutations(), gateMutations())
-	all = slices.Concat(all, starvationMutations(), leafIndexMutations(), jobMutations())
+	all = slices.Concat(all, starvationMutations(), leafIndexMutations(), jobMutations(), freeingMutations())
 	seeds := foundBy()
 	for i := range all {
 		all[i].From, all[i].Often = seeds[all[i].Name], append(all[i].Often, often[all[i].Name]...)

@@ -64,6 +64,12 @@ func TestSeedsRedrives(t *testing.T) {
 		"messages redriven", "redrivers killed", "freezes", "redrives canceled", "paused claims", "purges")
 }
 
+func TestSeedsFreeing(t *testing.T) {
+	runSeeds(t, Options{Workload: freeingWorkload}, 3,
+		"q freed behind the start", "q.dead freed behind the start", "cancelled jobs freed", "jobs copied", "dead letters retried",
+		"dead letters discarded", "seeks", "kills", "freezes")
+}
+
 func TestSeedsTriggers(t *testing.T) {
 	runSeeds(t, Options{Workload: "triggers", Steps: scenarioSteps}, 2, "calls of targets", "kills", "freezes", "lost events", "doubled events")
 }

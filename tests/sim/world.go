@@ -720,6 +720,7 @@ func scenarios() map[string]func(*world) scenario {
 		failoverWorkload:   newFailovers,
 		fanOutWorkload:     newFanOuts,
 		forwardWorkload:    newForwards,
+		freeingWorkload:    newFreeing,
 		jobsWorkload:       newJobs,
 		namedWorkload:      newNamedJobs,
 		"redrive":          newRedrives,
