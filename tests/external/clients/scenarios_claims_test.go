@@ -22,8 +22,6 @@ func claimScenarios() []scenario {
 		{name: "max_messages", run: maxMessagesLimitsClaims, cli: true},
 		{name: "handler turns slow", run: handlerTurnsSlow(wire.OrderingNone), cli: true},
 		{name: "handler turns slow with order", run: handlerTurnsSlow(wire.OrderingKey), cli: true},
-		{name: "handler hangs", run: handlerHangs},
-		{name: "handler hangs with order", run: handlerHangsWithOrder},
 		{name: "blocking handlers", run: blockingHandlers},
 	}
 }
@@ -156,46 +154,6 @@ func handlerTurnsSlow(ordering string) func(*testing.T, *fixture) {
 		first.stop()
 		second.stop()
 	}
-}
-
-// handlerHangs lets the only handler of a worker ignore its timeout. A second worker must get the waiting messages.
-func handlerHangs(t *testing.T, f *fixture) {
-	f.create(workerTopic, longClaims())
-	messages := numbered(backlogSize, "a")
-	f.send(messages...)
-	first := f.workerWith(settings{"concurrency": 1, "timeout": 5}).start(t, "consume", f.URL(), f.handlerURL)
-	handled, hung := f.blockWithLookahead(first)
-	first.awaitOutput(hung.cancellation())
-
-	second := f.worker.start(t, "consume", f.URL(), f.handlerURL)
-	handled = append(handled, f.succeedNext(second, len(messages)-len(handled)-1)...)
-	if f.name == "go" {
-		hung.succeed() // HandlerTimeout is documented to leave the message with its handler until that returns
-	}
-	handled = append(handled, f.succeedNext(second, 1)...)
-	expectEqual(t, "handled", sorted(checkAttempts(t, handled, hung)), messages)
-	expectEqual(t, "repeated", f.drain(second), nil)
-}
-
-// handlerHangsWithOrder expects a hung handler to keep its key, while the later messages of that key are released.
-func handlerHangsWithOrder(t *testing.T, f *fixture) {
-	config := longClaims()
-	config.Ordering = client.Of(wire.OrderingKey)
-	f.create(workerTopic, config)
-	messages := numbered(backlogSize, "a")
-	f.send(messages...)
-	first := f.workerWith(settings{"concurrency": 1, "timeout": 5}).start(t, "consume", f.URL(), f.handlerURL)
-	handled, hung := f.blockWithLookahead(first)
-	first.awaitOutput(hung.cancellation())
-	first.await("the release of the waiting messages", func() bool { return len(f.pending(wire.PendingInFlight)) <= 1 })
-
-	second := f.worker.start(t, "consume", f.URL(), f.handlerURL)
-	f.send("b other")
-	expectEqual(t, "handled while the key is blocked", f.handle(second, 1), []string{"b other"})
-	hung.succeed() // the attempt fails nevertheless, because of its timeout
-	handled = append(handled, f.succeedNext(second, len(messages)-len(handled))...)
-	expectEqual(t, "handled", checkAttempts(t, handled, hung), messages)
-	expectEqual(t, "repeated", f.drain(second), nil)
 }
 
 // blockingHandlers runs jobs that block the event loop, together for twice the visibility timeout. Fast jobs come first, so that one

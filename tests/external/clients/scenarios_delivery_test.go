@@ -148,10 +148,22 @@ func serverRestart(t *testing.T, f *fixture) {
 	f.stopConsumer(consumer)
 }
 
-// largeBody has one process send and receive a body that is larger than the memory which that process may use.
+// largeBody expects the memory of a transfer not to grow with its body. Both bodies are large enough to fill an SDK's buffers.
 func largeBody(t *testing.T, f *fixture) {
-	const size, memoryCap = 200_000_000, 180_000_000
+	const small, large = 200_000_000, 600_000_000
 	f.create(workerTopic, client.SubscriptionConfig{})
+	base, peak := f.peakOfTransfer(small), f.peakOfTransfer(large)
+	t.Logf("peak resident memory: %d MB and %d MB", base/1e6, peak/1e6)
+	// The allowance covers when the garbage collector happens to run. A worker that kept the body would take four times as much.
+	if peak-base > (large-small)/4 {
+		t.Errorf("the worker's memory grew from %d MB to %d MB with its body", base/1e6, peak/1e6)
+	}
+}
+
+// peakOfTransfer has one process send and receive a body of the given size, and returns its peak resident memory in bytes.
+func (f *fixture) peakOfTransfer(size int64) int64 {
+	t := f.t
+	t.Helper()
 	file, err := os.Create(filepath.Join(t.TempDir(), "body"))
 	must(t, err)
 	digest := sha256.New()
@@ -161,11 +173,7 @@ func largeBody(t *testing.T, f *fixture) {
 
 	worker := f.worker.start(t, "transfer", f.URL(), f.handlerURL, file.Name())
 	expectEqual(t, "digests", append(f.handle(worker, 1), f.drain(worker)...), []string{fmt.Sprintf("large %x", digest.Sum(nil))})
-	peak := stopAndMeasure(t, worker)
-	t.Logf("peak resident memory: %d MB", peak/1e6)
-	if peak > memoryCap {
-		t.Errorf("the worker's memory exceeded the cap of %d MB", int(memoryCap/1e6))
-	}
+	return stopAndMeasure(t, worker)
 }
 
 // stopAndMeasure stops a program and returns its peak resident memory in bytes.

@@ -19,6 +19,7 @@ func retryScenarios() []scenario {
 		{name: "postpone", run: postponeLastDelivery},
 		{name: "dead letter without a topic", run: deadLetterWithoutTopic},
 		{name: "dead letter to a sealed topic", run: deadLetterToSealedTopic},
+		{name: "secrets in a reason", run: secretsInReason, smoke: true},
 		{name: "jitter of the backoff", run: jitterOfBackoff},
 		{name: "jitter of the default backoff", run: jitterOfDefaultBackoff},
 	}
@@ -96,6 +97,23 @@ func expectRetryOfDeadLetter(t *testing.T, f *fixture, rejection string) {
 	d.succeed()
 	expectEqual(t, "the followers", f.drain(consumer), messages[1:])
 	f.stopConsumer(consumer)
+}
+
+// secretsInReason gives a reason that has a password of the worker's environment and a signed URL.
+func secretsInReason(t *testing.T, f *fixture) {
+	const database = "postgres://app:correct-horse@db/shop" // #nosec G101 -- of no database
+	f.create(workerTopic, longClaims())
+	f.send("a job")
+	f.worker.env = append(f.worker.env, "DATABASE_URL="+database)
+	consumer := f.worker.start(t, "consume", f.URL(), f.handlerURL)
+	f.next(consumer).response <- withHeader("Dead-Letter", database+" http://host/body?signature=c2lnbmVk", page{status: http.StatusOK})
+	retried := f.next(consumer) // there is no dead-letter topic
+	expectValue(t, "the reason", lastFailure(t, f, retried.id), "postgres://app:***@db/shop http://host/body?signature=***")
+	retried.succeed()
+	f.stopConsumer(consumer)
+	if output := consumer.output(); strings.Contains(output, "correct-horse") || strings.Contains(output, "c2lnbmVk") {
+		t.Errorf("the worker has logged a secret:\n%s", output)
+	}
 }
 
 const jitteredMessages = 12

@@ -18,6 +18,8 @@ func stopScenarios() []scenario {
 	return []scenario{
 		{name: "orderly stop", run: orderlyStop},
 		{name: "stop keeps reasons", run: stopKeepsReasons, cli: true},
+		{name: "failure during a stop", run: failureDuringStop, cli: true, smoke: true},
+		{name: "dead letter during a stop", run: deadLetterDuringStop},
 		{name: "stop ends the poll", run: stopEndsPoll, cli: true},
 		{name: "stop behind a proxy", run: stopBehindProxy, cli: true, smoke: true},
 		{name: "stop with a hung server", run: stopWithHungServer},
@@ -90,6 +92,37 @@ func stopKeepsReasons(t *testing.T, f *fixture) {
 			t.Fatalf("got %+v, want a released message with 1 attempt and the reason %q", m, reason)
 		}
 	}
+}
+
+// failureDuringStop fails a handler on its last attempt once its worker is stopping, as a child that got the same signal does.
+func failureDuringStop(t *testing.T, f *fixture) {
+	f.endDuringStop(page{status: http.StatusInternalServerError})
+	expectEqual(t, "dead letters", f.stored("dead"), nil)
+	second := f.worker.start(t, "consume", f.URL(), f.handlerURL)
+	expectEqual(t, "handled", checkAttempts(t, f.succeedNext(second, 1)), []string{"a job"})
+	f.stopConsumer(second)
+}
+
+func deadLetterDuringStop(t *testing.T, f *fixture) {
+	f.endDuringStop(withHeader("Dead-Letter", "declined", page{status: http.StatusOK}))
+	expectEqual(t, "dead letters", f.stored("dead"), []string{"a job"})
+}
+
+// endDuringStop stops a consumer that runs a message with one delivery, and then ends its handler with the given response.
+func (f *fixture) endDuringStop(response http.Handler) {
+	f.t.Helper()
+	f.create("dead", client.SubscriptionConfig{})
+	config := longClaims()
+	config.MaxDeliveries, config.DeadLetterTopic = new(1), new("dead")
+	f.create(workerTopic, config)
+	f.send("a job")
+	g := f.startGateway()
+	consumer := f.worker.start(f.t, "consume", g.url, f.handlerURL)
+	running := f.next(consumer)
+	consumer.terminate()
+	g.await(consumer, 1, func(r *request) bool { return r.isExcuse })
+	running.response <- response
+	consumer.expectExit(consumer.stopStatus)
 }
 
 // stopEndsPoll stops an idle consumer, which must ask the server to end its long poll.

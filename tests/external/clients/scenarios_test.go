@@ -20,8 +20,8 @@ type scenario struct {
 }
 
 func scenarios() []scenario {
-	return slices.Concat(deliveryScenarios(), retryScenarios(), producerScenarios(), claimScenarios(), pollingScenarios(),
-		outageScenarios(), healthScenarios(), stopScenarios(), endpointScenarios(), ownerScenarios())
+	return slices.Concat(deliveryScenarios(), retryScenarios(), producerScenarios(), claimScenarios(), hungHandlerScenarios(),
+		pollingScenarios(), outageScenarios(), healthScenarios(), stopScenarios(), endpointScenarios(), ownerScenarios())
 }
 
 // TestScenarios runs every scenario with every SDK, and then the tests that need the same builds.
