@@ -568,7 +568,7 @@ bench-results: bench-build ## compare jobs with and without results on embedded 
 	@$(BIN)/bench results --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-results --pairs $(PAIRS) --scale $(SCALE) --peers '$(PEERS)'
 
 .PHONY: bench-steady
-bench-steady: bench-build ## compare the steady state with the first minute, and write the tables (CASES, FLOOR); takes 17 minutes
+bench-steady: bench-build ## compare the steady state with the first minute, and write the tables (CASES, FLOOR); takes 20 minutes
 	@tools/servers postgresql
 	@$(BIN)/bench steady --source . --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-steady --docs docs/internals \
 		--commit "$$(git describe --always --dirty --tags)" --cases '$(CASES)' $(if $(FLOOR),--floor)

@@ -42,6 +42,7 @@ func divisions(speedup int) []division {
 		{files: "internal/core/segment/*.go", values: []string{age, slack, "queue.PageTTL"}, by: speedup},
 		{files: "internal/store/meta/record/garbage.go", values: []string{grace}, by: speedup},
 		{files: "internal/admin/topics/*.go", values: []string{"firstRetentionDelay", "queue.MinRetention"}, by: speedup},
+		{files: "internal/features/reroute/spent.go", values: []string{"passGrid", slack}, by: speedup},
 		{files: "internal/transport/sqsapi/*.go", values: []string{"KeepDeleted"}, by: speedup},
 		{files: "internal/store/meta/boltmeta/store.go", values: []string{"15 * time.Minute"}, by: speedup}, // ReclaimAfter
 		{files: fileblob + "*.go", values: []string{"reclaimDelay", "firstPoll", "pollInterval"}, by: speedup},

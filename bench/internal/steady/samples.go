@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/workload"
 )
 
-// sample is the state of a run at one moment. All values are cumulative, except for the sizes disk and metaBytes.
+// sample is the state of a run at one moment. All values are cumulative, except for the sizes disk, metaBytes and deadBytes.
 type sample struct {
 	workload.Progress
 	// at is Elapsed in accelerated time.
@@ -24,6 +24,8 @@ type sample struct {
 	merged, repacked, dropped, released int64
 	// These are in bytes, and 0 on PostgreSQL.
 	packMoved, metaBytes int64
+	// deadBytes is the size of the stored dead letters.
+	deadBytes int64
 	// These are 0 on embedded storage.
 	vacuums, checkpoints int64
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 )
 
-// quietBytes is the size of a message of the quiet topic. It is too large to be stored in a record.
+// quietBytes is the size of a message of the quiet topic, and of a job that fails. It is too large to be stored in a record.
 const quietBytes = 20_000
 
 // server is a running server with the queue of a case.
@@ -30,8 +30,10 @@ type server struct {
 	db    *postgres.Database // nil on embedded storage
 	queue peer.Queue
 	// quiet sends to a topic that keeps its few messages. They stay behind in the packs of the busy topic, which must then be
-	// compacted. It is nil for the SQS queue.
+	// compacted. It is nil for a queue.
 	quiet peer.Sender
+	// failing is the job queue with retries and cancels, if the case has jobs.
+	failing *spillway.Jobs
 }
 
 // start starts the processes and creates the queue. stop must be called even if it fails.
@@ -59,6 +61,13 @@ func (s *server) start(ctx context.Context, c *Case, o Options, accelerated bool
 		return err
 	}
 	spec := peer.Spec{Name: "bench", Groups: c.load.Groups, Size: c.load.Size, Batch: c.load.Batch}
+	if c.jobs {
+		if s.queue, err = s.JobQueue(ctx, spec, retention); err != nil {
+			return err
+		}
+		s.failing, err = s.FailingJobs(ctx, "failing", retention)
+		return err
+	}
 	if c.Queue {
 		s.queue, err = sqs.CreateQueues(ctx, s.URL, spec, c.queues)
 		return err
@@ -94,11 +103,15 @@ func (s *server) deleteData() {
 	}
 }
 
-func (s *server) sendToQuietTopic(ctx context.Context) error {
-	if s.quiet == nil {
-		return nil
+// applySideLoad is called once for each sample.
+func (s *server) applySideLoad(ctx context.Context) error {
+	switch body := bytes.Repeat([]byte{'x'}, quietBytes); {
+	case s.quiet != nil:
+		return s.quiet.Send(ctx, [][]byte{body})
+	case s.failing != nil:
+		return s.failing.FailAndRetry(ctx, body)
 	}
-	return s.quiet.Send(ctx, [][]byte{bytes.Repeat([]byte{'x'}, quietBytes)})
+	return nil
 }
 
 // sample reads the counters of the server, its database and the kernel.
@@ -115,6 +128,11 @@ func (s *server) sample(ctx context.Context) (sample, error) {
 		dropped:   sumMetric(metrics, "spillway_dropped_messages_total{"),
 		packMoved: sumMetric(metrics, "spillway_objects_moved_bytes_total "),
 		metaBytes: sumMetric(metrics, "spillway_meta_file_bytes "),
+	}
+	if s.failing != nil {
+		if next.deadBytes, err = s.failing.DeadLetterBytes(ctx); err != nil {
+			return next, err
+		}
 	}
 	pids := s.Pids()
 	if s.db == nil {

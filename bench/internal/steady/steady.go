@@ -27,7 +27,7 @@ const (
 	messageBytes = 1000
 	// topicRetention is just over the three hours up to which a topic is not merged.
 	topicRetention = 190 * time.Minute
-	// queueRetention is how long an SQS queue keeps deleted messages.
+	// queueRetention is how long a queue keeps deleted messages or finished jobs.
 	queueRetention = time.Hour
 	// queueRate is the real rate of the queue, in messages per second. It stands for modeledQueueRate at a smaller volume.
 	queueRate        = 6000
@@ -39,12 +39,14 @@ const (
 // Case is one run.
 type Case struct {
 	Name string
-	// Postgres selects PostgreSQL instead of embedded storage, and Queue an SQS queue instead of a topic.
+	// Postgres selects PostgreSQL instead of embedded storage, and Queue an SQS queue or a job queue instead of a topic.
 	Postgres, Queue bool
 
 	// queues is the number of SQS queues that share the load. With halfSpeed, its rate is half of what a new server can take.
 	queues    int
 	halfSpeed bool
+	// jobs makes the queue a job queue whose first job is postponed. A second job queue has retries and cancels.
+	jobs bool
 	// merges is set if the batches are small enough to be merged.
 	merges bool
 
@@ -77,6 +79,13 @@ func Cases() []Case {
 			from: 160 * time.Minute, until: 310 * time.Minute, sampleEvery: 2 * time.Minute, newUntil: 24 * time.Minute,
 		}
 	}
+	jobQueue := func(name string, postgres bool) Case {
+		return Case{
+			Name: name, Postgres: postgres, Queue: true, jobs: true, retention: queueRetention,
+			load: workload.Workload{Senders: 8, Receivers: 4, Groups: 1, Batch: 100, Size: messageBytes, Rate: queueRate},
+			from: 180 * time.Minute, until: 300 * time.Minute, sampleEvery: 2 * time.Minute,
+		}
+	}
 	return []Case{
 		topic("throughput", false, fullSpeed, short), topic("latency", false, fixedRate, long), small,
 		topic("postgres-throughput", true, fullSpeed, short), topic("postgres-latency", true, fixedRate, long),
@@ -86,6 +95,7 @@ func Cases() []Case {
 			from: 150 * time.Minute, until: 210 * time.Minute, sampleEvery: time.Minute,
 		},
 		singleSends("single-sends", false), singleSends("postgres-single-sends", true),
+		jobQueue("job-queue", false), jobQueue("postgres-job-queue", true),
 	}
 }
 
@@ -181,7 +191,7 @@ func (c *Case) record(ctx context.Context, s *server, o Options, accelerated boo
 		if err != nil {
 			return err
 		}
-		return s.sendToQuietTopic(ctx)
+		return s.applySideLoad(ctx)
 	})
 	if saveErr := samples.save(filepath.Join(o.Start.Dir, "samples.csv")); err == nil {
 		err = saveErr

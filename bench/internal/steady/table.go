@@ -63,6 +63,9 @@ func (r *Result) writeUpkeep(b *strings.Builder) {
 	if r.Case.Postgres {
 		storage = fmt.Sprintf("%d vacuums, %d checkpoints", u.Vacuums, u.Checkpoints)
 	}
+	if r.Case.jobs {
+		storage += fmt.Sprintf("; %.1f hours of retried dead letters", u.DeadHours)
+	}
 	fmt.Fprintf(b, "| `%s` | %.2f | %.3f | %.2f | %.2f | %s, %.0f, %.0f | %.2f | %.2f | %s |\n", r.Case.Name,
 		u.Merged, u.Repacked, u.Dropped, u.Released, mergeLag, u.DropLag.Minutes(), u.ReleaseLag.Minutes(), u.PeakHours, u.DiskGrowth, storage)
 }

@@ -18,6 +18,8 @@ const (
 	maxDiskGrowth = 1.15
 	// maxMetaGrowth is the same for meta.db, which grows in large steps.
 	maxMetaGrowth = 2
+	// maxDeadHours is how many hours of retried dead letters may be stored.
+	maxDeadHours = 2
 )
 
 // Upkeep describes the background work in the steady state.
@@ -32,6 +34,8 @@ type Upkeep struct {
 	PeakHours float64
 	// DiskGrowth and MetaGrowth are the ratios of the last third of the steady state to the first.
 	DiskGrowth, MetaGrowth float64
+	// DeadHours is the peak size of the stored dead letters, in hours of retries.
+	DeadHours float64
 	// PackMoved is the bytes that the compaction of packs has moved.
 	PackMoved            int64
 	Vacuums, Checkpoints int64
@@ -49,6 +53,7 @@ func (s series) upkeep(c *Case) Upkeep {
 		PackMoved: last.packMoved - first.packMoved, Vacuums: last.vacuums - first.vacuums, Checkpoints: last.checkpoints - first.checkpoints,
 		PeakHours: float64(s.peak(func(x *sample) int64 { return x.disk })-fixed) / (sent * messageBytes / (last.at - first.at).Hours()),
 	}
+	u.DeadHours = float64(steady.peak(func(x *sample) int64 { return x.deadBytes })) / quietBytes * c.sampleEvery.Hours()
 	third := max(1, len(steady)/3)
 	early, late := steady[:third], steady[len(steady)-third:]
 	u.MergeLag = s.lag(late, mergeAge, func(then, now *sample) bool { return then.Sent > now.merged })
@@ -107,6 +112,7 @@ func (r *Result) Validate() error {
 	require(u.Released > 0 && u.ReleaseLag <= maxLag, "garbage collection is %.0f minutes behind", u.ReleaseLag.Minutes())
 	require(u.DiskGrowth <= maxDiskGrowth, "the disk use has grown by a factor of %.2f", u.DiskGrowth)
 	require(u.MetaGrowth <= maxMetaGrowth, "meta.db has grown by a factor of %.2f", u.MetaGrowth)
+	require(u.DeadHours <= maxDeadHours, "the retried dead letters of %.1f hours are stored", u.DeadHours)
 	if c.Queue {
 		return errors.Join(errs...)
 	}
