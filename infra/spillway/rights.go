@@ -79,7 +79,7 @@ func rightsOf(f Function) []resourceRights {
 		return []resourceRights{
 			{"table", append(all, check, batchGet)},
 			list,
-			{"batches/*", collect},
+			{"batches/*", slices.Concat(collect, []string{"s3:PutObject"})}, // it copies delayed jobs out of the objects of finished ones
 			{"uploads/*", slices.Concat(collect, []string{"s3:AbortMultipartUpload"})},
 			{"segments/*", write},
 			{"files/*", write},
