@@ -45,7 +45,7 @@ export class Backlog {
         continue;
       }
       const key = `${text}/${key_base64}`;
-      if (!added.has(key)) outdated.push(...this.#freeKey(key, claims));
+      if (!added.has(key)) outdated.push(...this.#freeKey(key, claim));
       const group = added.get(key) ?? this.#addGroup(key, claimedAt);
       group.claims.push(claim);
       added.set(key, group);
@@ -107,12 +107,12 @@ export class Backlog {
   }
 
   /**
-   * The server delivers a key again only when its earlier claims have ended. Unless the running message is among those `delivered`, an
-   * operator has removed it, so its handler no longer holds the key. This returns the messages that were waiting for that handler.
+   * The server delivers a key again only when its earlier claims have ended. If its `first` message follows the running one, an operator
+   * has removed that, so its handler no longer holds the key. This returns the messages that were waiting for that handler.
    */
-  #freeKey(key: string, delivered: Claim[]): Claim[] {
+  #freeKey(key: string, first: Claim): Claim[] {
     const running = this.#started.get(key);
-    if (running?.runningId === undefined || delivered.some(({ entry }) => entry.id === running.runningId)) return [];
+    if (running?.runningId === undefined || !follows(first.entry.id, running.runningId)) return [];
     const waiting = removeClaims(this.#byKey.get(key) ?? []);
     this.#byKey.delete(key);
     this.#started.delete(key);
@@ -135,6 +135,16 @@ export class Backlog {
   #allGroups(): Group[] {
     return [...this.#ready.filter((group) => group.key === undefined), ...[...this.#byKey.values()].flat()];
   }
+}
+
+/**
+ * Returns whether a message comes after another of its key. An earlier one returns after a seek, or if its ack came too late.
+ * A key moves on to another segment only when its messages in the previous one have ended.
+ */
+function follows(id: string, otherId: string): boolean {
+  const [segment, offset] = id.split("-");
+  const [otherSegment, otherOffset] = otherId.split("-");
+  return segment !== otherSegment || Number(offset) > Number(otherOffset);
 }
 
 const removeClaims = (groups: Group[]): Claim[] => groups.flatMap((group) => group.claims.splice(0));

@@ -39,6 +39,28 @@ test("once a hung message is removed, its key moves on in the other slots", LIMI
   await end();
 });
 
+test("an earlier message that is delivered again waits for the running one of its key", LIMIT, async () => {
+  const { client, topic, producer, consumer } = await setUp({ ordering: "key" });
+  const ids = await Promise.all(Array.from({ length: 2 }, (_, i) => producer.send(`${i}`, { key: "k" })));
+  const events: string[] = [];
+  const hang = Promise.withResolvers<void>();
+  const handler = async (message: Message): Promise<void> => {
+    if (events.push(message.text()) !== ids.length) return;
+    await hang.promise;
+    events.push("returned");
+  };
+  const worker = consumer({ handler, concurrency: 4, max_messages: 1 });
+  const running = worker.run();
+  await until(() => events.length === ids.length);
+  await client.seek(topic, "s", "earliest");
+  await until(() => worker.health().waiting > 0 || events.length > ids.length);
+  hang.resolve();
+  await until(() => events.length > ids.length + 1);
+  worker.stop();
+  await running;
+  assert.deepEqual(events.slice(0, 4), ["0", "1", "returned", "0"]);
+});
+
 for (const ordering of ["none", "key"] as const) {
   test(`with ordering ${ordering}, a hung message that is delivered again is given back, and does not start`, LIMIT, async (t) => {
     const advance = freezeClock(t);
