@@ -10,7 +10,7 @@ const CREDENTIAL_NAME =
 /** Such a variable only says where a credential is. */
 const LOCATION_NAME = /_(FILE|PATH|DIR|SOCK)$/i;
 /** The URL class would reject the lists of hosts that databases and brokers accept. */
-const URL_PASSWORD = /^(?:[a-z][a-z\d+.-]*:)?\/\/[^:/?#]*:([^/?#]*)@/i;
+const URL_PASSWORD = /:\/\/[^:/?#\s]*:([^/?#\s]+)@/g;
 /** The parameters without which a presigned URL does not work. */
 const SIGNATURE = /((?:signature|x-amz-credential|x-amz-security-token)(?:=|%3D))[\w%.~+/=-]+/gi;
 
@@ -47,15 +47,15 @@ function environmentSecrets(): Set<string> {
   return new Set(parts.filter((part) => isLongEnough(part) && !/^(true|false|none)$/i.test(part)).flatMap(withEscapes));
 }
 
-/** Returns the password of a URL, as it is written and decoded. */
+/** Returns the passwords of the URLs anywhere in a value, as they are written and decoded. */
 function passwordsOf(value: string): string[] {
-  const password = URL_PASSWORD.exec(value)?.[1];
-  if (!password) return [];
-  try {
-    return [password, decodeURIComponent(password)];
-  } catch {
-    return [password];
-  }
+  return [...value.matchAll(URL_PASSWORD)].flatMap(([, password = ""]) => {
+    try {
+      return [password, decodeURIComponent(password)];
+    } catch {
+      return [password];
+    }
+  });
 }
 
 /** Adds the forms that a secret has in a quoted string and in JSON. */
