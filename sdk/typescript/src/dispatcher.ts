@@ -6,7 +6,7 @@ import type { ConsumerOptions } from "./consumer-options.js";
 import { stillRunning, toError } from "./errors.js";
 import { CHECKS_PER_HORIZON, needsFreeSlot, staleAfter, starvesOtherKeys } from "./give-back.js";
 import { isPaused, joinIsolation, leaveIsolation, type Participant, Turn, UNRELATED_LIMIT } from "./isolation.js";
-import { GiveBack, StoppedError } from "./outcomes.js";
+import { GiveBack, isRequest, StoppedError } from "./outcomes.js";
 import { sleep } from "./platform.js";
 import { PollSchedule } from "./poll-schedule.js";
 import { Poller } from "./poller.js";
@@ -331,8 +331,8 @@ export class Dispatcher<T> implements PoolMember, Participant {
   async #release({ claim, group }: Job, outcome: Exclude<Outcome, "handled">): Promise<void> {
     if (outcome === "skipped") return void (await this.#claims.releaseUnhandled([claim]));
     if (outcome !== "lost") {
-      const error = this.#hasDrainTimedOut && !claim.timedOut ? new StoppedError() : outcome.error;
-      await this.#processor.fail(claim, error, group.claims.length > 0);
+      const isInterrupted = this.#hasDrainTimedOut && !claim.timedOut && !isRequest(outcome.error);
+      await this.#processor.fail(claim, isInterrupted ? new StoppedError() : outcome.error, group.claims.length > 0);
     }
     // The later messages of the key must not overtake a message that will be redelivered.
     await this.#claims.releaseUnhandled(group.claims.splice(0));

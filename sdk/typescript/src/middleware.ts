@@ -3,6 +3,7 @@ import { type Cancellation, runCancellable } from "./cancellation.js";
 import type { Features } from "./features.js";
 import { endHandling, type Message } from "./messages.js";
 import { ObservedPromise } from "./observed-promise.js";
+import { isRequest } from "./outcomes.js";
 import { Result } from "./result.js";
 import { toResult } from "./return-value.js";
 import { typeTag } from "./validate.js";
@@ -29,6 +30,8 @@ interface Attempt {
   cancellation: Cancellation;
   features: Features;
   warn: (error: unknown) => void;
+  /** Whether a stop excuses a failure. A requested dead letter or delay then applies even after a cancellation. */
+  isExcused: () => boolean;
   startTimeout?: () => ReturnType<typeof setTimeout> | undefined;
   /** Whether the job was handed off, so that only a Result is passed on. */
   isHandedOff?: () => boolean;
@@ -40,7 +43,7 @@ interface Attempt {
 export async function runHandlerChain<T>(
   chain: { handler: (message: Message<T>) => unknown; middleware?: Middleware<T>[] },
   message: Message<T>,
-  { cancellation, features, warn, startTimeout, isHandedOff, onResult }: Attempt,
+  { cancellation, features, warn, isExcused, startTimeout, isHandedOff, onResult }: Attempt,
 ): Promise<boolean> {
   let hasRun = true;
   // Each layer checks the cancellation, so that the middleware around it sees a timeout or a lost claim as a failure.
@@ -53,7 +56,7 @@ export async function runHandlerChain<T>(
       if (isGenerator(result)) hasRun = false;
       return result;
     } catch (error) {
-      throw cancellation.failure ?? error;
+      throw isRequest(error) && isExcused() ? error : (cancellation.failure ?? error);
     } finally {
       clearTimeout(timer);
     }

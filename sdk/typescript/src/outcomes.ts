@@ -55,6 +55,9 @@ export interface Decision {
 
 export const isDecision = (error: unknown): error is Retry | DeadLetter => error instanceof Retry || error instanceof DeadLetter;
 
+/** Returns whether a handler has asked for its message's outcome. */
+export const isRequest = (error: unknown): boolean => isDecision(error) || error instanceof Postpone;
+
 /** Returns whether the error of a handler sends its message to the dead-letter topic. A postponement uses up no attempt. */
 export function becomesDeadLetter(error: unknown, isLastCountedAttempt = false): boolean {
   return error instanceof DeadLetter || (isLastCountedAttempt && !(error instanceof Postpone));

@@ -161,10 +161,12 @@ export class Processor<T> {
     const { entry, features, cancellation } = claim;
     const { isHandedOff } = this.policy;
     const startTimeout = (): ReturnType<typeof setTimeout> | undefined => this.#startTimeout(claim);
+    const isExcused = (): boolean => this.#isExcused(claim);
     let hasRun = true;
     const work: Parameters<typeof traceProcess>[2] = async (span) => {
       const onResult = (result: Result): Promise<void> => this.#encodeResult(claim, result, traceResult(entry.headers, span));
-      hasRun = await runHandlerChain(this.options, message, { cancellation, features, warn: this.subscription.warn, startTimeout, isHandedOff, onResult });
+      const attempt = { cancellation, features, warn: this.subscription.warn, isExcused, startTimeout, isHandedOff, onResult };
+      hasRun = await runHandlerChain(this.options, message, attempt);
     };
     const isGivenBack = (): boolean => (temporaryFailureOf(message)?.details.verdict ?? "never_fits") !== "never_fits";
     await traceProcess(this.subscription, entry, work, (error) => !isGivenBack() && this.#becomesDeadLetter(claim, error));

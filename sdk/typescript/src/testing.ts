@@ -150,7 +150,7 @@ async function runAttempt<T>(handler: (message: Message<T>) => unknown, message:
   const features = { results: options.has_result_topic ?? jobs, jobs, cancelPoll: false };
   const ack: Outcome = { action: "ack" };
   const onResult = (result: Result): void => void (ack.result = result);
-  const attempt = { cancellation, features, warn: console.warn, onResult };
+  const attempt = { cancellation, features, warn: console.warn, isExcused: () => message.stopping, onResult };
   const { last_attempt: given } = message;
   const isLastAttempt = (options.has_dead_letter_topic ?? true) && (given || message.attempt >= (options.max_deliveries || Infinity));
   Reflect.set(message, "last_attempt", isLastAttempt); // unlike an assignment, it tolerates a test's own frozen message

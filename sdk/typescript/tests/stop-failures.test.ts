@@ -1,7 +1,7 @@
 // A failure after a stop has begun uses up no attempt.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { DeadLetter, type FailedAttempt, type Message, Retry, WebhookHandler } from "spillway-mq";
+import { DeadLetter, type FailedAttempt, type Message, Postpone, Retry, WebhookHandler } from "spillway-mq";
 import { makeMessage, runHandler, stopWorker } from "spillway-mq/testing";
 import { fakeQueue } from "./job-support.js";
 import { setUp } from "./support.js";
@@ -12,6 +12,11 @@ type Requests = [string, Record<string, any>][];
 const releasesIn = (requests: Requests) => requests.filter(([action]) => action === "release").map(([, fields]) => fields);
 const uncounted = (receipt: string, reason: string, delay = 0) => ({ receipts: [receipt], reason, delay, count_delivery: false });
 const TIMED_OUT = "HandlerTimeoutError: handler_timeout: the handler exceeded its timeout of 2 s";
+
+function requestIn(mode: string): Request {
+  const event = eventOf({ messageId: "a", receiptHandle: "a", attributes: mode === "async" ? { SpillwayJobTimeout: "600" } : {} });
+  return new Request("http://fake.invalid", signed(event));
+}
 
 test("after a stop, a failure keeps its reason and its delay, and only a dead letter counts", async (t) => {
   const { work, pass, running } = fakeQueue(t, [], ["a", "b", "c", "d"]);
@@ -37,6 +42,52 @@ test("a timeout from before the stop counts, and gets no excuse", async (t) => {
   running.a.finish();
   assert.deepEqual(await pass(0.125), [["release", { receipts: ["a"], reason: TIMED_OUT }]]);
 });
+
+test("a postponement during a stop does not undo an earlier timeout", async (t) => {
+  const { work, pass, running } = fakeQueue(t, [], ["a"]);
+  const worker = await work({ timeout: 2 });
+  await pass(3);
+  worker.stop();
+  running.a.fail(new Postpone(7));
+  assert.deepEqual(releasesIn(await pass(0.125)), [{ receipts: ["a"], reason: TIMED_OUT }]);
+});
+
+/** What handlers throw after their cancellation, and the releases that follow. */
+const AFTER_DRAIN = [
+  { error: new DeadLetter("hopeless"), release: { receipts: ["a"], reason: "hopeless", dead_letter: true } },
+  { error: new Retry(9), release: uncounted("a", "retry after 9 s", 9) },
+  { error: new Postpone(7), release: uncounted("a", "postponed by the handler", 7) },
+  { error: new Error("aborted"), release: uncounted("a", "interrupted by a stop") },
+];
+
+for (const { error, release } of AFTER_DRAIN) {
+  test(`after drain_timeout, a consumer releases with the reason "${release.reason}"`, async (t) => {
+    const { work, pass, running } = fakeQueue(t, [], ["a"]);
+    const worker = await work({ drain_timeout: 1, middleware: [(_, next) => next()] });
+    worker.stop();
+    while (!running.a.message.signal.aborted) await pass(0.125);
+    running.a.fail(error);
+    assert.deepEqual(releasesIn(await pass(0.25)), [release]);
+  });
+
+  for (const mode of ["sync", "async"]) {
+    test(`after drain_timeout, a webhook in the mode ${mode} releases with the reason "${release.reason}"`, async (t) => {
+      const { client, hooks, handler, pass, running } = fakeQueue(t, [], []);
+      const webhook = new WebhookHandler({ client, secret: SECRET, handler, drain_timeout: 1, ...hooks });
+      const response = webhook.fetch(requestIn(mode));
+      while (!running.a) await pass(0.125);
+      const stopped = webhook.stop();
+      while (!running.a.message.signal.aborted) await pass(0.125);
+      running.a.fail(error);
+      const requests = await pass(0.25);
+      await stopped;
+      if (mode === "async") return assert.deepEqual(releasesIn(requests), [release]);
+      const fields = "delay" in release ? { delay: release.delay, countDelivery: false } : { deadLetter: true };
+      const spillwayReleases = [{ itemIdentifier: "a", reason: release.reason, ...fields }];
+      assert.deepEqual(await (await response).json(), { batchItemFailures: [{ itemIdentifier: "a" }], spillwayReleases });
+    });
+  }
+}
 
 test("a failure just before a stop does not count, and needs no slot meanwhile", async (t) => {
   const { work, pass, running } = fakeQueue(t, [], ["a", "b"]);
@@ -68,8 +119,7 @@ for (const mode of ["sync", "async"]) {
   test(`a failure just before a webhook stops does not count, in the mode ${mode}`, async (t) => {
     const { client, hooks, handler, pass, running } = fakeQueue(t, [], []);
     const webhook = new WebhookHandler({ client, secret: SECRET, handler, ...hooks });
-    const event = eventOf({ messageId: "a", receiptHandle: "a", attributes: mode === "async" ? { SpillwayJobTimeout: "600" } : {} });
-    const response = webhook.fetch(new Request("http://fake.invalid", signed(event)));
+    const response = webhook.fetch(requestIn(mode));
     while (!running.a) await pass(0.125);
     running.a.fail(new Error("broken"));
     await pass(0);
@@ -91,4 +141,11 @@ function giveUpAtStop(message: Message): void {
 test("the test helpers know stops", async () => {
   const { action, delay } = await runHandler(giveUpAtStop, makeMessage({ last_attempt: true }), { backoff: [60] });
   assert.deepEqual([action, delay], ["retry", 0]);
+});
+
+test("the test helpers keep a dead letter of a handler that a stop has cancelled", async () => {
+  const message = makeMessage({ signal: AbortSignal.abort() });
+  stopWorker(message);
+  const { action } = await runHandler(() => Promise.reject(new DeadLetter("hopeless")), message);
+  assert.equal(action, "dead_letter");
 });
