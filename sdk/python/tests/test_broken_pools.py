@@ -5,7 +5,7 @@ import multiprocessing
 import os
 import signal
 import time
-from concurrent.futures import BrokenExecutor, ProcessPoolExecutor
+from concurrent.futures import BrokenExecutor, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 from unittest.mock import patch
@@ -60,7 +60,6 @@ class BrokenPools(JobQueueSupport):
             return "done"
 
         pool = self.new_pool()
-        self.enterContext(patch("spillway._handling.troubles.PROMPT_REFUSAL", 0))
         error = await self.run_until_broken(self.consumer(handle, concurrency=2))
         self.assertIsInstance(error.__cause__, BrokenExecutor)
         self.assertEqual(
@@ -82,18 +81,45 @@ class BrokenPools(JobQueueSupport):
         claimed = await self.admin.call("POST", f"/v1/topics/{self.topic}/subscriptions/workers/claims", {"wait": 20})
         self.assertEqual([(m["attempt"], m.get("run_alone")) for m in claimed["messages"]], [(2, True)])
 
-    async def refuse(self, prompt: float) -> tuple[str, int]:
+    async def test_job_on_a_pool_that_another_has_broken_keeps_its_attempt(self) -> None:
         await self.open(max_deliveries=1)
-        job, pool = await self.submit(), await self.broken_pool()
-        self.enterContext(patch("spillway._handling.troubles.PROMPT_REFUSAL", prompt))
-        await self.run_until_broken(self.consumer(lambda _: crash(pool)))
-        return await self.outcome(job)
+        jobs, pool = [await self.submit("culprit"), await self.submit("later")], self.new_pool()
 
-    async def test_job_that_a_broken_pool_refuses_at_once_keeps_its_attempt(self) -> None:
-        self.assertEqual(await self.refuse(prompt=600), ("pending", 0))
+        async def handle(message: Message) -> None:
+            if message.text() == "later":
+                await asyncio.sleep(0.05)  # how soon it is refused does not matter
+                pool.submit(os.getpid)
+            try:
+                await crash(pool)
+            except BrokenExecutor:
+                raise RuntimeError("the converter has crashed") from None
 
-    async def test_refused_job_that_had_time_to_break_the_pool_counts(self) -> None:
-        self.assertEqual(await self.refuse(prompt=0), ("dead_lettered", 1))
+        await self.run_until_broken(self.consumer(handle, concurrency=1))
+        self.assertEqual([await self.outcome(job) for job in jobs], [("dead_lettered", 1), ("pending", 0)])
+
+    async def test_job_whose_own_pool_breaks_at_once_counts(self) -> None:
+        await self.open(max_deliveries=1)
+        job = await self.submit()
+
+        async def handle(_: Message) -> None:
+            with ThreadPoolExecutor(1, initializer=int, initargs=("no number",)) as pool:
+                pool.submit(os.getpid).exception()
+                pool.submit(os.getpid)
+
+        with patch("concurrent.futures._base.LOGGER"):
+            await self.run_until_broken(self.consumer(handle))
+        self.assertEqual(await self.outcome(job), ("dead_lettered", 1))
+
+    async def test_only_the_first_refusal_of_a_pool_is_in_doubt(self) -> None:
+        pool = await self.broken_pool()
+
+        async def handle(_: Message) -> None:
+            pool.submit(os.getpid)
+
+        with self.assertLogs("spillway", "ERROR"):
+            response = await self.function(handle)(batch_event(*"abc"))
+        counts = [release.get("countDelivery", True) for release in response["spillwayReleases"]]
+        self.assertEqual(counts, [True, False, False])
 
     async def test_job_that_breaks_its_own_pool_and_wraps_the_refusal_counts(self) -> None:
         await self.open(max_deliveries=1)
@@ -148,7 +174,6 @@ class BrokenPools(JobQueueSupport):
 
     async def test_target_gives_back_the_jobs_that_its_broken_pool_refuses(self) -> None:
         pool = self.new_pool()
-        self.enterContext(patch("spillway._handling.troubles.PROMPT_REFUSAL", 0))
 
         async def handle(_: Message) -> None:
             await crash(pool)
@@ -156,7 +181,7 @@ class BrokenPools(JobQueueSupport):
         with self.assertLogs("spillway", "ERROR"):
             response = await self.function(handle)(batch_event(*"abcd"))
         counts = [release.get("countDelivery", True) for release in response["spillwayReleases"]]
-        self.assertEqual(counts, [True, True, False, False])  # the first refusal is in doubt
+        self.assertEqual(counts, [True, False, False, False])
 
 
 class OtherEnds(JobQueueSupport):

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -28,6 +27,7 @@ from .outcomes import (
 )
 from .received import OTHER_PROCESS, Message
 from .results import Result, ResultEncoder, result_of
+from .troubles import note_broken_pools
 
 Invoke = Callable[[Message], Awaitable[object]]  # calls the middleware and the handler
 NewEncoder = Callable[[Delivery], ResultEncoder | None]  # None discards the result
@@ -62,7 +62,7 @@ async def call_handler(
         else:
             await invoke_in_time(delivery, message, invoke, new_encoder)
     except BaseException as error:
-        delivery.ended_at = time.monotonic()
+        note_broken_pools(error)
         if delivery.task and ends_task(delivery.task, error):
             raise
         if message._remote and unwrap(error) is message._remote.outage:

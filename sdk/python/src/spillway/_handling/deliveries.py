@@ -49,7 +49,6 @@ class Delivery:
     succeeded: bool = False  # that was an ack
     excused: bool | None = False  # whether the server would not count its expiry; None after a request has failed
     started_at: float = 0  # when the handler started
-    ended_at: float = 0  # when it raised an error
     cancelled_at: float | None = None
     cancellation: Cancellation | None = None  # set when the handler is cancelled
     timeout_error: TimeoutError | None = None

@@ -1,6 +1,8 @@
 """Failures that may be the worker's own trouble, and not their job's: a temporary folder, or a process pool."""
 
 import gc
+import math
+import time
 import traceback
 from collections.abc import Iterator
 from concurrent.futures import BrokenExecutor, Executor
@@ -12,9 +14,7 @@ from .deliveries import Delivery
 STILL_RUNNING = "message %s is given back, because the handler of its earlier delivery has not returned"
 GIVE_BACK_DELAY = 3  # of a job that would meet the same trouble if it came back at once
 MAX_CROWDED_JOBS = 1000  # that are remembered; other workers may have finished them
-# A job that a pool has refused this soon after its start had no time to break that pool itself.
-PROMPT_REFUSAL = 0.01
-_known_broken: WeakKeyDictionary[Executor, float] = WeakKeyDictionary()  # with the time of their first refusal
+_known_broken: WeakKeyDictionary[Executor, float] = WeakKeyDictionary()  # with the time when that was first seen
 
 
 def causes(error: BaseException, *, also_suppressed: bool) -> Iterator[BaseException]:
@@ -59,19 +59,32 @@ def broken_pools(error: BaseException) -> list[BrokenExecutor]:
     return [cause for cause in causes(error, also_suppressed=False) if isinstance(cause, BrokenExecutor)]
 
 
-def broke_before(errors: list[BrokenExecutor], delivery: Delivery) -> bool:
-    """Returns whether a job has only been refused by pools that were broken before its handler started.
+def note_broken_pools(error: BaseException) -> None:
+    """Records which pools are broken by now, if a handler's error says that any is."""
+    errors = [cause for cause in causes(error, also_suppressed=True) if isinstance(cause, BrokenExecutor)]
+    pools = [pool for cause in errors if (pool := refusing_pool(cause)) is not None]
+    if len(pools) < len(errors):  # the error of a future does not lead to its pool
+        pools += [pool for pool in all_pools() if getattr(pool, "_broken", False)]
+    for pool in pools:
+        _known_broken.setdefault(pool, time.monotonic())
 
-    A refusal alone proves nothing: the first part of a job can crash a pool while its later parts are submitted. A pool
-    does not say when it broke, so in doubt the job counts, or it could end worker after worker.
+
+def all_pools() -> list[Executor]:
+    """Searches the whole heap, so it is only for rare events."""
+    kinds = [Executor]
+    for kind in kinds:
+        kinds += kind.__subclasses__()
+    return [found for found in gc.get_referrers(*kinds) if issubclass(type(found), Executor)]
+
+
+def broke_before(errors: list[BrokenExecutor], delivery: Delivery) -> bool:
+    """Returns whether a job has only been refused by pools that were known to be broken before its handler started.
+
+    A refusal alone proves nothing, however soon it comes: the first part of a job can break a pool while its later
+    parts are submitted. In doubt the job counts, or it could end worker after worker.
     """
-    was_prompt = delivery.ended_at - delivery.started_at <= PROMPT_REFUSAL
-    for error in errors:
-        if (pool := refusing_pool(error)) is None:
-            return False
-        if _known_broken.setdefault(pool, delivery.ended_at) > delivery.started_at and not was_prompt:
-            return False
-    return True
+    pools = map(refusing_pool, errors)
+    return all(pool is not None and _known_broken.get(pool, math.inf) < delivery.started_at for pool in pools)
 
 
 def refusing_pool(error: BrokenExecutor) -> Executor | None:
