@@ -1,11 +1,12 @@
 """A failure during a stop, or just before it, uses up no attempt."""
 
 import asyncio
+import json
 import unittest
 from typing import Any
 from unittest.mock import patch
 
-from trigger_support import TriggerSupport, attempt_of
+from trigger_support import TriggerSupport, attempt_of, batch_event
 
 from programs import ProgramTest
 from spillway import DeadLetter, Message, Retry
@@ -125,6 +126,35 @@ class Webhooks(Support):
         self.assertTrue(messages[0].stopping)
         self.assertEqual(self.releases(), [uncounted("OSError: killed")] * 2)
         self.assertEqual(attempt_of(await self.next_event()), 1)
+
+    async def test_failures_of_a_batch_just_before_a_stop_keep_their_attempts(self) -> None:
+        self.enterContext(patch("spillway._triggers.webhook.FAILURE_GRACE", 600))
+        errors = {"a": OSError("killed"), "b": DeadLetter("hopeless"), "c": Retry(5)}
+
+        async def handle(message: Message) -> None:
+            raise errors[message.id]
+
+        webhook = self.webhook(handle)
+        with self.assertLogs("spillway") as logs:
+            posting = asyncio.ensure_future(self.post(webhook, batch_event(*errors)))
+            await self.until(lambda: len(logs.records) == len(errors))
+            await webhook.astop()
+            releases = json.loads((await posting).body)["spillwayReleases"]
+        self.assertEqual(
+            [(r.get("countDelivery"), r.get("delay"), r.get("deadLetter"), r["reason"]) for r in releases],
+            [(False, 0, None, "OSError: killed"), (None, None, True, "hopeless"), (False, 5, None, "Retry: 5")],
+        )
+
+    async def test_batch_without_a_failure_that_counts_does_not_wait_for_a_stop(self) -> None:
+        self.enterContext(patch("spillway._triggers.webhook.FAILURE_GRACE", 600))
+
+        async def handle(message: Message) -> None:
+            if message.id == "b":
+                raise DeadLetter("hopeless")
+
+        with self.assertLogs("spillway"):
+            response = await asyncio.wait_for(self.post(self.webhook(handle), batch_event("a", "b")), 60)
+        self.assertEqual(json.loads(response.body)["batchItemFailures"], [{"itemIdentifier": "b"}])
 
 
 ThreadedConsumers, AsyncConsumers = both_flavors(Consumers)

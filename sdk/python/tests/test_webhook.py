@@ -206,6 +206,9 @@ class Batches(TriggerSupport):
         with self.assertLogs("spillway"):
             response = await self.function(handle)(batch_event("a", "b", "c"), 2)
         self.assertEqual((handled, failed_ids(response)), (["a", "b"], ["b", "c"]))
+        timed_out, unstarted = response["spillwayReleases"]
+        self.assertNotIn("countDelivery", timed_out)
+        self.assertEqual(unstarted, {"itemIdentifier": "c", "delay": 0, "countDelivery": False})
 
     async def test_disconnect_from_asgi_cancels_the_batch(self) -> None:
         events: list[str] = []

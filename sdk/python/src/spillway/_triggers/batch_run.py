@@ -2,19 +2,18 @@
 
 import json
 import time
+from functools import partial
 
 from .._api.base import log, names_in
 from .._bodies.sources import INLINE_BYTES
 from .._handling.deliveries import Delivery
 from .._handling.isolation import RUNS_ALONE, isolation, wait_a_tick
-from .._handling.outcomes import (
-    REASON_POSTPONED,
-    Release,
-)
+from .._handling.outcomes import EXCUSED, REASON_POSTPONED, UNHANDLED, Release
 from .._handling.result_acks import REQUEST_BYTES, result_size
 from .._handling.results import EncodedResult, ResultEncoder
 from .._handling.workers import StoppedError
 from .._jobs.jobs import JobReference
+from .._runtime import in_thread
 from ..types import Json
 from .events import Record
 from .handler_calls import SET_ADDRESS, Deadline, HandlerCall
@@ -56,20 +55,27 @@ class BatchRun:
         for call in reversed(self._calls):
             call.stop()
 
-    async def run(self) -> Json:
-        """Handles the messages one after another, and returns the response."""
-        with self._target._reporting(self._calls[0].record, self.deliveries):
-            return await self._run()
+    async def run(self, failure_grace: float = 0) -> Json:
+        """Handles the messages one after another, and returns the response.
 
-    async def _run(self) -> Json:
+        The failures count only if no stop has begun `failure_grace` seconds after the last one.
+        """
+        with self._target._reporting(self._calls[0].record, self.deliveries):
+            return await self._run(failure_grace)
+
+    async def _run(self, failure_grace: float) -> Json:
         failed: list[Delivery] = []
         failed_keys: set[bytes] = set()
-        releases: list[tuple[Delivery, Release]] = []
-        is_stopped = False
+        releases: dict[Delivery, Release] = {}
+        excusable: list[Delivery] = []
+        is_stopped, grace_ends = False, 0.0
         for call in self._calls:
             delivery = call.delivery
-            if is_stopped or delivery.key in failed_keys or time.monotonic() >= self._deadline.cancel_at:
+            is_cut_off = is_stopped or time.monotonic() >= self._deadline.cancel_at
+            if is_cut_off or delivery.key in failed_keys:
                 failed.append(delivery)
+                if is_cut_off:
+                    releases[delivery] = UNHANDLED
                 continue
             error = await self._target._run(call, self._new_encoder)
             if isinstance(error, KeyboardInterrupt):  # the handler has run in the main thread
@@ -87,15 +93,28 @@ class BatchRun:
             if delivery.key:
                 failed_keys.add(delivery.key)
             if not is_stopped:
-                releases.append((delivery, self._target._release_after(call, error)))
+                releases[delivery] = self._target._release_after(call, error)
+                if releases[delivery].can_be_excused and not delivery.is_to_blame:
+                    excusable.append(delivery)
+                    grace_ends = time.monotonic() + failure_grace
+        if excusable and await self._stops_by(grace_ends):
+            for delivery in excusable:
+                log.warning("message %s has failed, but %s", delivery.entry["id"], EXCUSED)
+                releases[delivery] = releases[delivery].excused()
         response = {
             "batchItemFailures": [{"itemIdentifier": delivery.entry["id"]} for delivery in failed],
             "spillwayResults": self._results,
-            "spillwayReleases": [release_entry(delivery, release) for delivery, release in releases],
+            "spillwayReleases": [release_entry(delivery, release) for delivery, release in releases.items()],
             "spillwayProgress": [progress_entry(d, value) for d in self.deliveries if (value := d.last_progress)],
         }
         shorten(response)
         return {name: entries for name, entries in response.items() if entries or name == "batchItemFailures"}
+
+    async def _stops_by(self, ends: float) -> bool:
+        stopping, seconds = self._target._stopping, ends - time.monotonic()
+        if stopping or seconds <= 0:
+            return stopping.is_set()
+        return await in_thread(partial(stopping.wait, seconds)) if self._target._is_async else stopping.wait(seconds)
 
     def _new_encoder(self, delivery: Delivery) -> ResultEncoder:
         """A small result is uploaded too, once the response has no room for it."""

@@ -217,7 +217,7 @@ class Webhook(Target):
         try:
             if holder := next((delivery for delivery in batch.deliveries if delivery.runs_alone), None):
                 await batch.wait_until_alone(holder)
-            return await batch.run()
+            return await batch.run(FAILURE_GRACE)
         finally:
             self._remove(batch)
 
