@@ -28,7 +28,7 @@ func (r *consumerRun) work(s *slot) {
 			r.vacate(s, false)
 			continue
 		}
-		d.result.owner = r
+		d.runKey, d.result.owner = r.runKeyOf(d.message), r
 		d.message.result = &d.result
 		if d.message.Cancelled() {
 			r.finishCancelled(s, d, nil, r.leases.isLost(d))

@@ -150,3 +150,50 @@ func TestKeyThatTurnsSlowGivesBackItsFollowers(t *testing.T) {
 		})
 	}
 }
+
+func TestRunningHandlerHoldsItsKeyOnlyAgainstEarlierMessages(t *testing.T) {
+	for name, row := range map[string]struct {
+		seekTo        client.Position
+		beside, after string
+	}{
+		"replayed": {client.Position{Word: client.Earliest}, "[a1 a2]", "[a1 a2 a1 a2 a3]"},
+		"skipped":  {client.Position{Word: client.Latest}, "[a1 a2 a3]", "[a1 a2 a3]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 0, client.TopicConfig{}, func(t *testing.T, c *client.Client) {
+				produceBodies(t, c, nil, "a1", "a2")
+				var mu sync.Mutex
+				var started []string
+				calls := func() string {
+					mu.Lock()
+					defer mu.Unlock()
+					return fmt.Sprint(started)
+				}
+				finish := make(chan struct{})
+				o := client.ConsumerOptions{Parallelism: 2, OnError: func(error) {}}
+				_, stop := startConsumer(t, c, o, func(_ context.Context, m *client.Received) error {
+					mu.Lock()
+					started = append(started, string(m.Body))
+					mu.Unlock()
+					if string(m.Body) == "a2" {
+						<-finish
+					}
+					return nil
+				})
+				defer stop()
+				time.Sleep(5 * time.Second)
+				noError(t, c.SeekSkippingUnfinished(t.Context(), "t", "s", row.seekTo))
+				produceBodies(t, c, nil, "a3")
+				time.Sleep(time.Minute)
+				if got := calls(); got != row.beside {
+					t.Errorf("started %s before a2 returned, want %s", got, row.beside)
+				}
+				close(finish)
+				time.Sleep(2 * time.Minute)
+				if got := calls(); got != row.after {
+					t.Errorf("started %s in all, want %s", got, row.after)
+				}
+			})
+		})
+	}
+}

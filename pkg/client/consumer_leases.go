@@ -19,6 +19,8 @@ type delivery struct {
 	expires time.Time
 	// next is the following message with the same key in the same response, if the subscription is ordered.
 	next *delivery
+	// runKey is set before the handler starts.
+	runKey runKey
 	// retryAfter is the default backoff with which the message is released, if the run expects to get it again.
 	retryAfter time.Duration
 	result     resultHolder
@@ -61,7 +63,7 @@ type leases struct {
 	lastRetry time.Time   // when the last message that waits for the default backoff becomes claimable
 	failedAt  time.Time   // when an extension last failed
 	// running has the deliveries whose handlers are running, even if their claims are lost.
-	running map[MessageID]*delivery
+	running map[runKey][]*delivery
 }
 
 // hasUnsettled reports whether any message that is not parked remains to be settled.
@@ -170,7 +172,8 @@ func (l *leases) prune() {
 	}
 }
 
-// start returns the context for the message's handler, or nil if the claim is already lost or the handler of an earlier delivery still runs.
+// start returns the context for the message's handler, or nil if the claim is already lost or it must wait for the handler of an earlier
+// delivery with the same runKey.
 func (l *leases) start(parent context.Context, d *delivery, now time.Time) (_ context.Context, earlier *delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -180,12 +183,14 @@ func (l *leases) start(parent context.Context, d *delivery, now time.Time) (_ co
 	if d.lost {
 		return nil, nil
 	}
-	if earlier := l.running[d.message.ID]; earlier != nil {
-		return nil, earlier
+	for _, earlier := range l.running[d.runKey] {
+		if !d.message.follows(earlier.message) {
+			return nil, earlier
+		}
 	}
 	ctx, cancel := context.WithCancelCause(parent)
 	d.cancel = cancel
-	l.running[d.message.ID] = d
+	l.running[d.runKey] = append(l.running[d.runKey], d)
 	return ctx, nil
 }
 
@@ -196,7 +201,11 @@ func (l *leases) stop(d *delivery, err error) (lost, abandoned bool) {
 	d.succeeded, d.failed = err == nil, err != nil
 	d.cancel(context.Canceled)
 	d.cancel = nil
-	delete(l.running, d.message.ID)
+	if others := slices.DeleteFunc(l.running[d.runKey], func(other *delivery) bool { return other == d }); len(others) > 0 {
+		l.running[d.runKey] = others
+	} else {
+		delete(l.running, d.runKey)
+	}
 	return d.lost, d.abandoned
 }
 

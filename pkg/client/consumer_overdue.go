@@ -58,9 +58,11 @@ func (l *leases) overdueLoop(ctx context.Context) {
 func (l *leases) unreportedOverdue() (ds []*delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, d := range l.running {
-		if !d.finished && !d.reportedOverdue && d.result.deadline.ignoresTimeout() {
-			ds = append(ds, d)
+	for _, running := range l.running {
+		for _, d := range running {
+			if !d.finished && !d.reportedOverdue && d.result.deadline.ignoresTimeout() {
+				ds = append(ds, d)
+			}
 		}
 	}
 	return ds
@@ -82,7 +84,29 @@ func (j *runningJob) sendOverdue(ctx context.Context) (done bool) {
 	return j.claim.Err() != nil || j.handedOff.Load() || j.client.reportOverdue(ctx, m.Topic, m.Subscription, []Receipt{m.Receipt}, j.timeLeft())[0]
 }
 
-// skipRerun gives back a redelivered message whose earlier handler still runs, with its followers. The
+// runKey identifies the deliveries whose handlers must not overlap: those of a key in an ordered run, and otherwise those of a message.
+type runKey struct {
+	key string
+	id  MessageID
+}
+
+func (r *consumerRun) runKeyOf(m *Received) runKey {
+	if r.ordered && len(m.Key) > 0 {
+		return runKey{key: string(m.Key)}
+	}
+	return runKey{id: m.ID}
+}
+
+// follows reports whether m comes after another message of its key. Its delivery then proves that an operator has ended the other one,
+// whose handler no longer holds the key. Segment IDs have no order, so commit times decide between segments.
+func (m *Received) follows(other *Received) bool {
+	if m.ID.Segment == other.ID.Segment {
+		return m.ID.Offset > other.ID.Offset
+	}
+	return m.Created.After(other.Created)
+}
+
+// skipRerun gives back a redelivered message that must wait for an earlier handler, with its followers. The
 // delay grows with the time since that handler's claim has ended, because the handler may never return.
 func (r *consumerRun) skipRerun(s *slot, d, earlier *delivery) {
 	d.retryAfter = min(max(time.Since(r.leases.supersede(earlier)), minRetryDelay), maxRerunDelay)
@@ -90,7 +114,8 @@ func (r *consumerRun) skipRerun(s *slot, d, earlier *delivery) {
 	r.releaseFollowers(s, "")
 }
 
-// supersede cancels the handler of a message that was delivered again. It returns the earliest time at which the claim could end.
+// supersede cancels a handler whose message, or an earlier one of its key, was delivered again. It returns the earliest time at
+// which the claim could end.
 func (l *leases) supersede(d *delivery) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()

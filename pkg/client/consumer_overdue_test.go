@@ -56,3 +56,23 @@ func TestRedeliveryDoesNotStartBesideItsHandler(t *testing.T) {
 		}
 	})
 }
+
+func TestMessageFollowsByOffsetOrElseByCommitTime(t *testing.T) {
+	t.Parallel()
+	running := &Received{ID: MessageID{Segment: "b", Offset: 5}, Created: time.UnixMilli(10)}
+	for _, row := range []struct {
+		id      MessageID
+		created int64
+		want    bool
+	}{
+		{running.ID, 10, false},
+		{MessageID{Segment: "b", Offset: 4}, 11, false},
+		{MessageID{Segment: "b", Offset: 6}, 10, true},
+		{MessageID{Segment: "c", Offset: 6}, 10, false},
+		{MessageID{Segment: "a", Offset: 0}, 11, true},
+	} {
+		if m := (&Received{ID: row.id, Created: time.UnixMilli(row.created)}); m.follows(running) != row.want {
+			t.Errorf("%v at %d ms: want %v", row.id, row.created, row.want)
+		}
+	}
+}

@@ -105,7 +105,7 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 		Consumer: c, handler: c.wrapHandler(handler), health: health, mu: new(sync.Mutex), ackGate: new(ackGate),
 		slots: make([]slot, c.options.Parallelism), sizer: newClaimSizer(c.options.Parallelism, visibility),
 		ordered: s.Config.Ordering != nil && *s.Config.Ordering == OrderingKey, remaining: c.options.Limit,
-		leases: &leases{c: c, health: health, visibility: visibility, running: make(map[MessageID]*delivery)}, began: time.Now(), changed: make(chan struct{}, 1),
+		leases: &leases{c: c, health: health, visibility: visibility, running: make(map[runKey][]*delivery)}, began: time.Now(), changed: make(chan struct{}, 1),
 		useDefaultBackoff: !c.options.NoDefaultBackoff && (s.Config.Backoff == nil || len(*s.Config.Backoff) == 0),
 		transactionalAcks: isSet(s.Config.ResultTopic) || isSet(s.Config.CompletionTopic),
 		backoffJitter:     s.Config.BackoffJitter,
