@@ -146,7 +146,8 @@ func (c *Client) releaseAfterFailure(m *Received, err error, stackTrace, interru
 
 // isOwnFailure reports whether a handler's error counts against its message, unless a stop excuses it.
 func isOwnFailure(err error) bool {
-	return !IsPostponed(err) && !hasType[*StopError](err) && !isTransientStoreError(err) && !tempbody.BlamesFolder(err)
+	return !IsPostponed(err) && !hasType[*StopError](err) && !isTransientStoreError(err) && !tempbody.BlamesFolder(err) &&
+		!errors.Is(err, errStillRunning)
 }
 
 // releaseWithoutFailure returns the options for releasing a message that is not at fault. The note becomes the reason

@@ -14,6 +14,12 @@ import (
 // ErrNoClient is wrapped by the error of a LambdaHandler or WebhookHandler that needs to send a request, and has no Client.
 var ErrNoClient = errors.New("the handler was created without a Client, and SPILLWAY_ENDPOINT is not set")
 
+// errStillRunning is the result of a delivery that did not reach the handler.
+var errStillRunning = errors.New("given back, because the handler of its earlier delivery has not returned")
+
+// stillRunningDelay is how long a message stays hidden after errStillRunning.
+const stillRunningDelay = 3 * time.Second
+
 // TargetOptions are the optional arguments of NewLambdaHandler and NewWebhookHandler.
 type TargetOptions struct {
 	// FetchBelow, HandlerTimeout, Middleware and NoStackTraces are as in ConsumerOptions, but FetchBelow defaults to 1 MiB.
@@ -40,6 +46,13 @@ type target struct {
 
 	// watches has a *jobWatch for each "topic/subscription" of a job queue.
 	watches sync.Map
+	// running has a runningMessage as the key for each handler that has not returned, even if its call or job has timed out.
+	running sync.Map
+}
+
+type runningMessage struct {
+	topic, subscription string
+	id                  MessageID
 }
 
 func newTarget(c *Client, handler Handler, o TargetOptions) (*target, error) {
@@ -67,7 +80,7 @@ func newTarget(c *Client, handler Handler, o TargetOptions) (*target, error) {
 }
 
 // runBatch handles the messages of a synchronous trigger in order, and returns the response. Handlers run with handlers as their
-// context. The messages that have not started when it ends are listed as failed. ctx limits the requests after a handler.
+// context. The messages that have not started when it ends are given back uncounted. ctx limits the requests after a handler.
 func (t *target) runBatch(ctx, handlers context.Context, messages []eventMessage) ([]byte, error) {
 	response := newBatchResponse(len(messages))
 	failedKeys := make(map[string]bool)
@@ -77,8 +90,11 @@ func (t *target) runBatch(ctx, handlers context.Context, messages []eventMessage
 	}
 	for i, m := range messages {
 		key := string(m.Key)
-		if handlers.Err() != nil || failedKeys[key] {
+		if ended := handlers.Err() != nil; ended || failedKeys[key] {
 			response.Failures = append(response.Failures, itemFailure{m.itemID})
+			if ended {
+				response.addRelease(m, ReleaseOptions{HasDelay: true, Uncounted: true})
+			}
 			continue
 		}
 		errs[i] = t.runMessage(ctx, handlers, m, response)
@@ -149,7 +165,13 @@ func (m *Received) reference() Job {
 	return Job{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}
 }
 
+// call runs the handler, unless it is still running for an earlier delivery of the message.
 func (t *target) call(ctx context.Context, m *Received) error {
+	key := runningMessage{m.Topic, m.Subscription, m.ID}
+	if _, running := t.running.LoadOrStore(key, nil); running {
+		return errStillRunning
+	}
+	defer t.running.Delete(key)
 	return t.client.callHandler(ctx, t.client.withTracer(m.Topic, m.Subscription, t.handler), m, t.options.FetchBelow)
 }
 
@@ -168,6 +190,8 @@ func (t *target) releaseOptions(m *Received, err error, interrupted bool) (o Rel
 	case isStop:
 		o = releaseWithoutFailure(d, stop.Error())
 		o.Delay = minRetryDelay // a target cannot stop, and would get the message back at once
+	case errors.Is(err, errStillRunning):
+		o = ReleaseOptions{Delay: stillRunningDelay, HasDelay: true, Uncounted: true}
 	case errors.Is(err, errNotStarted):
 		o = ReleaseOptions{Uncounted: true, Reason: queue.ReasonInterrupted}
 	case IsPostponed(err):
@@ -186,7 +210,7 @@ func (t *target) reportResult(m *Received, err error) {
 		t.options.OnError(&MessageError{ID: m.ID, Err: err, DeadLettered: m.DeadLetters(err)})
 	case isFolder:
 		t.reportError(m, folder)
-	case isUnstoredResult(&MessageError{Err: err}):
+	case errors.Is(err, errStillRunning), isUnstoredResult(&MessageError{Err: err}):
 		t.reportError(m, err)
 	default:
 		t.client.logger.Warn("spillway: handler failed; set OnError for details",

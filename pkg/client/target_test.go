@@ -188,7 +188,8 @@ func TestBatchRespondsBeforeTheFunctionsDeadline(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		wantSame(t, "response", string(must(h.Invoke(ctx, batchEvent("", "quick", "slow", "quick2")))(t)),
-			failuresOf(`{"itemIdentifier":"slow","reason":"handler timed out: the function's timeout is about to end"}`, "slow", "quick2"))
+			failuresOf(`{"itemIdentifier":"quick2","delay":0,"countDelivery":false},`+
+				`{"itemIdentifier":"slow","reason":"handler timed out: the function's timeout is about to end"}`, "slow", "quick2"))
 		wantSame(t, "duration", time.Since(began), 55*time.Second)
 	})
 }

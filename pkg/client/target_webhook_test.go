@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
@@ -193,4 +194,60 @@ func TestWebhookRunsAJobAlone(t *testing.T) {
 	}
 	wait.For(t, "the refused job to be accepted", func() bool { return postEvent(t, h, last) == http.StatusAccepted })
 	f.awaitSettled()
+}
+
+func TestWebhookGivesBackAMessageWhoseHandlerStillRuns(t *testing.T) {
+	t.Parallel()
+	var h *client.WebhookHandler
+	respond := func(event []byte) string {
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, signedRequest(t, webhookSecret, time.Now(), event))
+		return w.Body.String()
+	}
+	const success = `{"batchItemFailures":[]}`
+	event, calls := batchEvent("", "a"), 0
+	h = must(client.NewWebhookHandler(nil, func(context.Context, *client.Received) error {
+		if calls++; calls == 1 {
+			wantSame(t, "redelivery", respond(event), failuresOf(`{"itemIdentifier":"a","delay":3,"countDelivery":false}`, "a"))
+			wantSame(t, "other subscription", respond(bytes.Replace(event, []byte("encode"), []byte("index"), 1)), success)
+			wantSame(t, "other topic", respond(bytes.Replace(event, []byte("videos"), []byte("films"), 1)), success)
+		}
+		return nil
+	}, client.WebhookOptions{Secrets: []string{webhookSecret}, TargetOptions: client.TargetOptions{OnError: func(error) {}}}))(t)
+	wantSame(t, "first delivery", respond(event), success)
+	wantSame(t, "delivery after the handler has returned", respond(event), success)
+	wantSame(t, "calls", calls, 4)
+}
+
+func TestWebhookGivesBackAJobWhoseHandlerStillRuns(t *testing.T) {
+	t.Parallel()
+	f := newTargetFixture(t, client.SubscriptionConfig{MaxDeliveries: new(2)})
+	next := f.queueEvents(time.Hour)
+	f.send(client.Message{Body: []byte("a")})
+	c, releases := f.recordReleases()
+	jobs, finish := make(chan client.Job, 2), make(chan struct{})
+	h := must(client.NewWebhookHandler(c, func(_ context.Context, m *client.Received) error {
+		job, err := m.HandOff()
+		jobs <- job
+		<-finish
+		return err
+	}, client.WebhookOptions{Secrets: []string{webhookSecret}, TargetOptions: f.options()}))(t)
+	wantSame(t, "first delivery", postEvent(t, h, next()), http.StatusAccepted)
+	noError(t, f.c.RetryJob(t.Context(), wait.Receive(t, "the handler", jobs), client.ReleaseOptions{HasDelay: true}))
+	wantSame(t, "redelivery", postEvent(t, h, next()), http.StatusAccepted)
+	wait.For(t, "the redelivery to be reported or started", func() bool {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return len(f.errors)+len(jobs) > 0
+	})
+	close(finish)
+	noError(t, h.Shutdown(wait.Context(t)))
+	if len(jobs) != 0 || len(*releases) != 1 {
+		t.Fatalf("got %d further calls and %d releases", len(jobs), len(*releases))
+	}
+	got := (*releases)[0]
+	wantSame(t, "release", got, wire.ReleaseRequest{Receipts: got.Receipts, Delay: new(3.0), CountDelivery: new(false)})
+	if reported, ok := errors.AsType[*client.MessageError](f.errors[0]); !ok || reported.DeadLettered {
+		t.Errorf("reported %#v for the last attempt", f.errors[0])
+	}
 }
