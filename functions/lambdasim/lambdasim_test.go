@@ -57,7 +57,7 @@ func TestIdleCompactorRotatesTheTokenOfTheGate(t *testing.T) {
 				}
 			}
 			want := map[string]int64{
-				"get format": 60, "get progress": 60 + 20, "put progress": 20,
+				"get progress": 60 + 20, "put progress": 20,
 				"list objects": 20, "get object": 20, "put object": 20, "delete objects": 20,
 			}
 			if !maps.Equal(got, want) {
