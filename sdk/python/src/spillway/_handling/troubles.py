@@ -60,21 +60,10 @@ def broken_pools(error: BaseException) -> list[BrokenExecutor]:
 
 
 def note_broken_pools(error: BaseException) -> None:
-    """Records which pools are broken by now, if a handler's error says that any is."""
-    errors = [cause for cause in causes(error, also_suppressed=True) if isinstance(cause, BrokenExecutor)]
-    pools = [pool for cause in errors if (pool := refusing_pool(cause)) is not None]
-    if len(pools) < len(errors):  # the error of a future does not lead to its pool
-        pools += [pool for pool in all_pools() if getattr(pool, "_broken", False)]
-    for pool in pools:
-        _known_broken.setdefault(pool, time.monotonic())
-
-
-def all_pools() -> list[Executor]:
-    """Searches the whole heap, so it is only for rare events."""
-    kinds = [Executor]
-    for kind in kinds:
-        kinds += kind.__subclasses__()
-    return [found for found in gc.get_referrers(*kinds) if issubclass(type(found), Executor)]
+    """Records the pools that have refused a handler's work. The error of a future does not lead to its pool."""
+    for cause in causes(error, also_suppressed=True):
+        if isinstance(cause, BrokenExecutor) and (pool := refusing_pool(cause)) is not None:
+            _known_broken.setdefault(pool, time.monotonic())
 
 
 def broke_before(errors: list[BrokenExecutor], delivery: Delivery) -> bool:
