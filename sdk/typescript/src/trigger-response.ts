@@ -10,13 +10,14 @@ const MAX_BYTES = 6_000_000;
 
 /** The response to a synchronous trigger. The messages that it does not list as failures are acknowledged. */
 export type BatchResponse = {
-  batchItemFailures: Item[];
-  spillwayResults?: (Item & { bodyBase64?: string; object?: string; headers?: Strings })[];
+  batchItemFailures: { itemIdentifier: string }[];
+  spillwayResults?: BatchResult[];
   spillwayReleases?: Release[];
   spillwayProgress?: (Item & { value: unknown })[];
 };
 
 type Item = { itemIdentifier: string };
+type BatchResult = Item & { bodyBase64?: string; object?: string; headers?: Strings };
 type Release = Item & { delay?: number; countDelivery?: boolean; deadLetter?: boolean; reason?: string; stackTrace?: string };
 
 const sizeOf = (value: unknown): number => platform.fromText(JSON.stringify(value)).length;
