@@ -211,8 +211,7 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
         clock = SimpleNamespace(monotonic=lambda: time.monotonic() + sum(skipped), sleep=time.sleep)
         self.enterContext(patch.multiple("spillway._consuming.dispatch", time=clock, MAX_CHECK_INTERVAL=0.005))
         self.enterContext(patch.multiple("spillway._consuming.claims", time=clock, MAX_EXTEND_TICK=0.005))
-        for module in "_consuming.settler", "_handling.attempts":
-            self.enterContext(patch(f"spillway.{module}.time", clock))
+        self.enterContext(patch("spillway._consuming.settler.time", clock))
         return skipped.append
 
     def record_timeouts(self) -> dict[str, list[float]]:

@@ -26,6 +26,10 @@ async def crash(pool: ProcessPoolExecutor) -> None:
 
 
 class BrokenPools(JobQueueSupport):
+    async def asyncSetUp(self) -> None:
+        await super().asyncSetUp()
+        self.enterContext(patch.dict("spillway._handling.troubles._unknown_pool", clear=True))
+
     def new_pool(self) -> ProcessPoolExecutor:
         return self.enterContext(ProcessPoolExecutor(2, multiprocessing.get_context("spawn")))
 
@@ -81,16 +85,16 @@ class BrokenPools(JobQueueSupport):
         claimed = await self.admin.call("POST", f"/v1/topics/{self.topic}/subscriptions/workers/claims", {"wait": 20})
         self.assertEqual([(m["attempt"], m.get("run_alone")) for m in claimed["messages"]], [(2, True)])
 
-    async def test_job_on_a_pool_that_has_refused_another_keeps_its_attempt(self) -> None:
+    async def test_job_on_a_pool_that_another_has_broken_keeps_its_attempt(self) -> None:
         await self.open(max_deliveries=1)
-        jobs, pool = [await self.submit("first"), await self.submit("later")], await self.broken_pool()
+        jobs, pool = [await self.submit("culprit"), await self.submit("later")], self.new_pool()
 
         async def handle(message: Message) -> None:
             if message.text() == "later":
                 await asyncio.sleep(0.05)  # how soon it is refused does not matter
                 pool.submit(os.getpid)
             try:
-                pool.submit(os.getpid)
+                await crash(pool)
             except BrokenExecutor:
                 raise RuntimeError("the converter has crashed") from None
 

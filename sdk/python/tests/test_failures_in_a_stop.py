@@ -75,7 +75,10 @@ class Consumers(Support):
         self.assertTrue(waits[0].result())
 
     async def test_failures_wait_for_a_stop_without_holding_a_slot_or_being_overtaken(self) -> None:
-        await self.fill("a1", "a2", *"bcdefg", ordering="key")
+        await self.subscribe(ordering="key", visibility_timeout=600)
+        producer = self.producer()
+        for body in "a1", "a2", *"bcdefg":  # one by one, so that the first claim has both messages of the key a
+            await self.result(producer.send(body, key=body[0]))
         self.enterContext(patch("spillway._consuming.claims.FAILURE_GRACE", 600))
         self.assume_fast_handlers()
         failed = []
@@ -89,7 +92,10 @@ class Consumers(Support):
                 await self.until(lambda: len(failed) == 7 and not consumer.health().active)
                 self.assertEqual(self.releases(), [])
         self.assertCountEqual(failed, ["a1", *"bcdefg"])
-        self.assertEqual(self.releases(), [uncounted("OSError"), {"delay": 0, "count_delivery": False}])
+        failures, *given_back = self.releases()
+        self.assertEqual(failures, uncounted("OSError"))
+        # The last claim can get the released messages again, and gives them back too.
+        self.assertIn(given_back, [[{"delay": 0, "count_delivery": False}] * n for n in (1, 2)])
 
     async def test_failure_counts_after_the_grace(self) -> None:
         await self.subscribe(max_deliveries=1)

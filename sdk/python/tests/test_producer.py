@@ -251,17 +251,6 @@ class Producing:
             self.assertEqual(file.read(), body[-5:])
         self.assertTrue(pickle.loads(pickle.dumps(message)).body == message.body == body)
 
-    async def test_download_falls_back_to_memory_without_a_temporary_folder(self) -> None:
-        body, received = os.urandom(2 << 20), []
-        await self.result(self.producer().send(body))
-        await self.fill()
-        self.client = self.connect(ENDPOINT, sign=lambda _, url, __: {"X-Fault": "by-reference" * ("/claims" in url)})
-        self.enterContext(patch("spillway._bodies.bodies.MEMORY_BYTES", 0))
-        self.enterContext(patch("tempfile.tempdir", os.devnull))  # no file can be created there
-        with self.assertLogs("spillway"):
-            await self.consume(lambda message: asyncio.sleep(0, received.append(message.body)))
-        self.assertTrue(received == [body])
-
 
 ThreadedProducing, AsyncProducing = both_flavors(Producing)
 

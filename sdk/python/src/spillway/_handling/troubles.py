@@ -15,6 +15,7 @@ STILL_RUNNING = "message %s is given back, because the handler of its earlier de
 GIVE_BACK_DELAY = 3  # of a job that would meet the same trouble if it came back at once
 MAX_CROWDED_JOBS = 1000  # that are remembered; other workers may have finished them
 _known_broken: WeakKeyDictionary[Executor, float] = WeakKeyDictionary()  # with the time when that was first seen
+_unknown_pool: dict[str, float] = {}  # a dict, so that only one thread can take its entry
 
 
 def causes(error: BaseException, *, also_suppressed: bool) -> Iterator[BaseException]:
@@ -60,10 +61,19 @@ def broken_pools(error: BaseException) -> list[BrokenExecutor]:
 
 
 def note_broken_pools(error: BaseException) -> None:
-    """Records the pools that have refused a handler's work. The error of a future does not lead to its pool."""
+    """Records which pools are broken, if a handler's error says that any is.
+
+    The error of a future does not lead to its pool, which is taken to be the next one that refuses work. If that is
+    wrong, one job keeps an attempt, and only after another has failed.
+    """
     for cause in causes(error, also_suppressed=True):
-        if isinstance(cause, BrokenExecutor) and (pool := refusing_pool(cause)) is not None:
-            _known_broken.setdefault(pool, time.monotonic())
+        if not isinstance(cause, BrokenExecutor):
+            continue
+        pool = refusing_pool(cause)
+        if pool is None:
+            _unknown_pool["broken_at"] = time.monotonic()
+        elif pool not in _known_broken:
+            _known_broken[pool] = _unknown_pool.pop("broken_at", time.monotonic())
 
 
 def broke_before(errors: list[BrokenExecutor], delivery: Delivery) -> bool:
