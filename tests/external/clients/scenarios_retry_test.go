@@ -151,6 +151,8 @@ func expectJitter(t *testing.T, f *fixture, backoff time.Duration) {
 	for range jitteredMessages {
 		f.next(consumer).fail()
 	}
+	// A stop would excuse the failures that are not released yet.
+	consumer.await("the releases", func() bool { return len(f.pending(wire.PendingInFlight)) == 0 })
 	f.stopConsumer(consumer)
 	elapsed := time.Since(began)
 	var delays []time.Duration
