@@ -328,7 +328,7 @@ func (c *pendingChanger) report(n int) {
 		c.s.Finished(c.sub, n, 0)
 	case ActionDeadLetter:
 		for _, change := range c.segments {
-			n -= int(rangeset.Len(rangeset.Intersect(change.changed(), change.stayCancelled)))
+			n -= rangeset.Len(rangeset.Intersect(change.changed(), change.stayCancelled))
 		}
 		c.s.Mover.ReportDeadLetters(c.sub, n)
 	case ActionRelease, ActionRetry:

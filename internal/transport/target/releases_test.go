@@ -62,7 +62,7 @@ func TestReleasesAndProgressInAResponse(t *testing.T) {
 			post := startWebhook(t, func(w http.ResponseWriter, _ *http.Request) {
 				_, _ = io.WriteString(w, strings.ReplaceAll(c.response, `"ID`, `"`+segment+"-"))
 			})
-			if got := post("", batchOf("0", "1")); !reflect.DeepEqual(got, c.want) {
+			if got := post("", batchOf("0", "1")); !reflect.DeepEqual(got, c.want) { //nolint:govet // the errors must be equal, not identical
 				t.Errorf("got  %+v\nwant %+v", got, c.want)
 			}
 		})
@@ -84,7 +84,7 @@ func TestReleasesOfALaterEventKeepTheirMessages(t *testing.T) {
 	}
 	job := batchOf("x")
 	job.JobTimeout = time.Hour
-	if got := new(Options).deliver(&job, respond); !reflect.DeepEqual(got, trigger.Result{}) {
+	if got := new(Options).deliver(&job, respond); !reflect.DeepEqual(got, trigger.Result{}) { //nolint:govet // the errors must be equal, not identical
 		t.Errorf("got %+v from the response that accepts a job, want nothing", got)
 	}
 }

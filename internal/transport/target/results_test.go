@@ -58,7 +58,7 @@ func TestResultsInAResponse(t *testing.T) {
 				*r = trigger.MessageResult{Index: r.Index, Err: r.Err}
 			}
 		}
-		if !reflect.DeepEqual(got, want) {
+		if !reflect.DeepEqual(got, want) { //nolint:govet // the errors must be equal, not identical
 			t.Errorf("%s:\ngot  %+v\nwant %+v", response, got, want)
 		}
 	}
