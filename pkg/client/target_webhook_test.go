@@ -207,7 +207,8 @@ func TestWebhookGivesBackAMessageWhoseHandlerStillRuns(t *testing.T) {
 	const success = `{"batchItemFailures":[]}`
 	event, calls := batchEvent("", "a"), 0
 	h = must(client.NewWebhookHandler(nil, func(context.Context, *client.Received) error {
-		if calls++; calls == 1 {
+		calls++
+		if calls == 1 {
 			wantSame(t, "redelivery", respond(event), failuresOf(`{"itemIdentifier":"a","delay":3,"countDelivery":false}`, "a"))
 			wantSame(t, "other subscription", respond(bytes.Replace(event, []byte("encode"), []byte("index"), 1)), success)
 			wantSame(t, "other topic", respond(bytes.Replace(event, []byte("videos"), []byte("films"), 1)), success)

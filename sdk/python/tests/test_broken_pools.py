@@ -64,6 +64,8 @@ class BrokenPools(JobQueueSupport):
             return "done"
 
         pool = self.new_pool()
+        # A pool can miss the death of a process that it has started since its last result, so both start beforehand.
+        await asyncio.gather(*[asyncio.wrap_future(pool.submit(time.sleep, 0.1)) for _ in range(2)])
         error = await self.run_until_broken(self.consumer(handle, concurrency=2))
         self.assertIsInstance(error.__cause__, BrokenExecutor)
         self.assertEqual(
