@@ -92,7 +92,7 @@ func ExpectedOf(f Function) Expected {
 		return Expected{270 * time.Second, "rate(5 minutes)", []Right{
 			{"table", []string{get, batchGet, query, put, update, remove, condition}},
 			list,
-			{"batches/*", []string{fetch, discard}},
+			{"batches/*", []string{fetch, discard, store}},
 			{"uploads/*", []string{fetch, discard, abort}},
 			{"segments/*", []string{fetch, store, discard, abort}},
 			{"files/*", []string{fetch, store, discard, abort}},
