@@ -16,7 +16,7 @@ issues:
   max-same-issues: 0
 
 formatters:
-  # gofumpt is a step of its own (make fmt-check), pinned by tools/install.
+  # gofumpt is a step of its own (make check NAME=format), pinned by tools/install.
   enable: []
 
 linters:

@@ -1,4 +1,4 @@
-# LocalStack, for `make test-aws` with AWS_ENDPOINT_URL=http://127.0.0.1:4566 and for trying a deployment.
+# LocalStack, for `make test SUITE=aws` with AWS_ENDPOINT_URL=http://127.0.0.1:4566 and for trying a deployment.
 # It needs a token of a plan that has API Gateway's HTTP APIs.
 services:
   localstack:

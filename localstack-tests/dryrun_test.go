@@ -22,7 +22,7 @@ import (
 func TestDryRunOnAWS(t *testing.T) {
 	source := os.Getenv("RELEASE_DIR")
 	if source == "" {
-		t.Fatal("RELEASE_DIR is not set: run make release-dry-run")
+		t.Fatal("RELEASE_DIR is not set: run make test SUITE=release-dry-run")
 	}
 	if _, err := os.Stat(filepath.Join(source, "spillway-aws.zip")); errors.Is(err, fs.ErrNotExist) {
 		notrun.Report(t.Output(), "deploying the AWS archive", "it was not built")

@@ -42,7 +42,7 @@ func newEndpoint(t *testing.T) *endpoint {
 	raw := strings.TrimSuffix(os.Getenv("AWS_ENDPOINT_URL"), "/")
 	u, err := url.Parse(raw)
 	if raw == "" || err != nil || u.Host == "" {
-		t.Fatalf("AWS_ENDPOINT_URL names no emulator: %q; `make test-aws` starts one", raw)
+		t.Fatalf("AWS_ENDPOINT_URL names no emulator: %q; `make test SUITE=aws` starts one", raw)
 	}
 	if strings.HasSuffix(u.Hostname(), "amazonaws.com") {
 		t.Fatal("AWS_ENDPOINT_URL is AWS itself: these tests are for emulators")

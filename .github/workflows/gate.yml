@@ -61,7 +61,7 @@ jobs:
         with:
           python-version: "3.15"
       # The soak test mounts its small disk in a user namespace, which Ubuntu restricts.
-      - if: contains(fromJSON('["soak-faults", "test-slow"]'), matrix.step)
+      - if: contains(fromJSON('["soak-faults", "slow"]'), matrix.step)
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run ${{ inputs.full && '--full' || '' }} ${{ inputs.strict && '--strict' || '' }} ${{ matrix.step }}
       - uses: actions/upload-artifact@v4

@@ -35,13 +35,13 @@ jobs:
       - run: make test
 
   long:
-    name: make ${{ matrix.target }}
+    name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
-        target:
+        suite:
           - sim SIM_SEEDS=300
           - model
           - stress
@@ -58,9 +58,9 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: "1.27"
-      - run: make ${{ matrix.target }}
+      - run: make test SUITE=${{ matrix.suite }}
       - uses: actions/upload-artifact@v4
-        if: failure() && matrix.target == 'stress'
+        if: failure() && matrix.suite == 'stress'
         with:
           name: output-of-stress
           path: out/stress

@@ -47,4 +47,4 @@ jobs:
           SPILLWAY_TEST_PROGRAM: ${{ inputs.artifact && format('{0}/out/release/{1}', github.workspace, matrix.program) || '' }}
       # The functions run on arm64 by default.
       - if: matrix.program == 'spillway-linux-arm64'
-        run: make test-rie
+        run: make test SUITE=rie

@@ -51,7 +51,7 @@ func build(t *testing.T) (code, tool string) {
 	}
 	code, tool = t.TempDir(), filepath.Join(root, ".tools", "bin", "aws-lambda-rie")
 	if _, err := os.Stat(tool); err != nil {
-		t.Fatalf("%v: `make test-rie` installs it", err)
+		t.Fatalf("%v: `make test SUITE=rie` installs it", err)
 	}
 	arch := cmp.Or(os.Getenv("SPILLWAY_TEST_ARCH"), runtime.GOARCH)
 	cmd := exec.CommandContext(t.Context(), "go", "run", "./tools/functions", "-arch", arch, "-zip=false", "-starts", "0", "-out", code)

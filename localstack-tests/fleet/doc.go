@@ -3,6 +3,6 @@
 // a rolling restart. It then checks the clients' history with tests/crash/linearizability. Two more processes serve SQS
 // clients.
 //
-// The tests need the build tag localstack, and `make test-aws` runs them. They do not cover the Lambda functions (see
+// The tests need the build tag localstack, and `make test SUITE=aws` runs them. They do not cover the Lambda functions (see
 // localstack-tests), or AWS throttling and latency, which emulators do not implement.
 package fleet

@@ -212,6 +212,6 @@ func TestHistories(t *testing.T) {
 		Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, LossyStores: true,
 		Dir: filepath.Join("..", "..", "out", "histories"), Label: fmt.Sprintf("fleet-%d", runSeed),
 	}
-	c.Verify(ctx, t, o, fmt.Sprintf("repeat: %s=%d make test-aws TESTFLAGS='-run TestHistories'", envSeed, runSeed))
+	c.Verify(ctx, t, o, fmt.Sprintf("repeat: %s=%d make test SUITE=aws TESTFLAGS='-run TestHistories'", envSeed, runSeed))
 	linearizability.VerifyLeases(t, linearizability.Leases(s.allHolders...), o, 3)
 }

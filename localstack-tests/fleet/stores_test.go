@@ -27,7 +27,7 @@ func newStores(t *testing.T) (table, bucket string) {
 	t.Helper()
 	u, err := url.Parse(os.Getenv("AWS_ENDPOINT_URL"))
 	if err != nil || u.Host == "" || strings.HasSuffix(u.Hostname(), "amazonaws.com") {
-		t.Fatalf("AWS_ENDPOINT_URL names no emulator: %q; `make test-aws` starts one", u)
+		t.Fatalf("AWS_ENDPOINT_URL names no emulator: %q; `make test SUITE=aws` starts one", u)
 	}
 	for name, value := range map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_REGION": "us-east-1"} {
 		if os.Getenv(name) == "" {

@@ -38,7 +38,7 @@ func Mutations() []Mutation {
 	return all
 }
 
-// mutationSeeds has a line for each mutation, with the seed that last detected it and its name. `make mutations` writes it.
+// mutationSeeds has a line for each mutation, with the seed that last detected it and its name. `make test SUITE=mutations` writes it.
 //
 //go:embed mutation_seeds.txt
 var mutationSeeds string //checks:state it is never changed

@@ -66,7 +66,7 @@ func TestSeed(t *testing.T) {
 	}
 }
 
-// TestSeedsQueues simulates one seed of each profile, or SPILLWAY_SIM_SEEDS seeds from SPILLWAY_SIM_SEED. `make sim` runs
+// TestSeedsQueues simulates one seed of each profile, or SPILLWAY_SIM_SEEDS seeds from SPILLWAY_SIM_SEED. `make test SUITE=sim` runs
 // all tests whose names begin with TestSeeds on fresh seeds, so each of them must honor these two variables.
 func TestSeedsQueues(t *testing.T) {
 	simulateQueues(t, seedRange(envNumber(t, "SPILLWAY_SIM_SEED", 1), envNumber(t, "SPILLWAY_SIM_SEEDS", profilePeriod)))

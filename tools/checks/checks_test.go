@@ -71,7 +71,7 @@ func TestModule(t *testing.T) {
 
 func slowPackages(t *testing.T, fsys fs.FS) *regexp.Regexp {
 	t.Helper()
-	makefile, err := fs.ReadFile(fsys, "Makefile")
+	makefile, err := fs.ReadFile(fsys, "tests/suites.mk")
 	if err != nil {
 		t.Fatal(err)
 	}

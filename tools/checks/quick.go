@@ -11,14 +11,14 @@ import (
 	"strings"
 )
 
-// SlowPackages returns the Makefile's pattern for the packages that `make test` leaves out.
+// SlowPackages returns the pattern in tests/suites.mk for the packages that `make test` leaves out.
 func SlowPackages(makefile string) (*regexp.Regexp, error) {
 	var patterns []string
 	for _, match := range regexp.MustCompile(`(?m)^(?:SLOW|NODE)_PACKAGES := (.+)$`).FindAllStringSubmatch(makefile, -1) {
 		patterns = append(patterns, strings.ReplaceAll(match[1], "$$", "$"))
 	}
 	if len(patterns) != 2 {
-		return nil, errors.New("the Makefile must define SLOW_PACKAGES and NODE_PACKAGES")
+		return nil, errors.New("tests/suites.mk must define SLOW_PACKAGES and NODE_PACKAGES")
 	}
 	return regexp.Compile(strings.Join(patterns, "|"))
 }

@@ -110,6 +110,6 @@ func TestOnlyCodeOfMakeTestIsChecked(t *testing.T) {
 
 func TestSlowPackagesMustBeDefined(t *testing.T) {
 	if _, err := SlowPackages("NODE_PACKAGES := /infra$$\n"); err == nil {
-		t.Error("a Makefile without SLOW_PACKAGES was accepted")
+		t.Error("a file without SLOW_PACKAGES was accepted")
 	}
 }

@@ -10,7 +10,7 @@
 //	go run ./tools/release notices out/THIRD_PARTY_NOTICES
 //
 // No file in the repository holds the version: it is written into copies. Publishing builds nothing, so the files
-// that `make release-dry-run` has tested are the files that users get.
+// that `make test SUITE=release-dry-run` has tested are the files that users get.
 package main
 
 import (

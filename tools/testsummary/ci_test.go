@@ -21,47 +21,129 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// ciRun runs a copy of .ci/run. Its make prints the given output for each target, and fails for any other target.
-func ciRun(t *testing.T, outputs map[string]string, args ...string) (output string, exitCode int) {
+// checkout is a git repository with a copy of .ci. Its make prints the file outputs/STEP, and fails if there is none.
+type checkout struct {
+	t   *testing.T
+	dir string
+	env []string
+}
+
+func newCheckout(t *testing.T, outputs map[string]string) *checkout {
 	t.Helper()
-	script, err := os.ReadFile("../../.ci/run")
-	if err != nil {
-		t.Fatal(err)
-	}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	files := map[string]string{
-		".ci/run":       string(script),
-		"tools/prepare": "#!/bin/sh\n",
-		"bin/go":        "#!/bin/sh\nif [ $1 = build ]; then ln -s \"$TEST_BINARY\" \"$3\"; fi\n",
-		"bin/make":      "#!/bin/sh\necho \"make $*\"\ncat outputs/$1\n",
+	c := &checkout{t: t, dir: t.TempDir()}
+	c.env = append(os.Environ(), "TEST_BINARY="+self, "PATH="+filepath.Join(c.dir, "bin")+":"+os.Getenv("PATH"))
+	if err := os.CopyFS(filepath.Join(c.dir, ".ci"), os.DirFS("../../.ci")); err != nil {
+		t.Fatal(err)
 	}
-	for target, text := range outputs {
-		files["outputs/"+target] = text
+	c.write(".gitignore", "/.tools\n/bin\n/out\n/outputs\n")
+	c.write("engine.go", "package engine\n")
+	c.write("tools/prepare", "#!/bin/sh\n")
+	c.write("bin/go", "#!/bin/sh\nif [ $1 = build ]; then ln -s \"$TEST_BINARY\" \"$3\"; fi\n")
+	c.write("bin/node", "#!/bin/sh\n")
+	c.write("bin/python3", "#!/bin/sh\n")
+	c.write("bin/make", "#!/bin/sh\necho \"make $*\"\neval \"$DURING_MAKE\"\nstep=${2:-$1}\ncat outputs/${step#*=}\n")
+	for step, text := range outputs {
+		c.write("outputs/"+step, text)
 	}
-	dir := t.TempDir()
-	for name, text := range files {
-		file := filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(file, []byte(text), 0o700); err != nil {
-			t.Fatal(err)
-		}
+	c.must("git init --quiet && git add .")
+	return c
+}
+
+func (c *checkout) write(name, text string) {
+	c.t.Helper()
+	file := filepath.Join(c.dir, name)
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		c.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "bash", append([]string{filepath.Join(dir, ".ci", "run")}, args...)...)
-	cmd.Env = append(os.Environ(), "TEST_BINARY="+self, "PATH="+filepath.Join(dir, "bin")+":"+os.Getenv("PATH"))
+	if err := os.WriteFile(file, []byte(text), 0o700); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *checkout) shell(script string) (output string, exitCode int) {
+	c.t.Helper()
+	cmd := exec.CommandContext(c.t.Context(), "bash", "-c", script)
+	cmd.Dir = c.dir
+	cmd.Env = c.env
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
-		t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
+func (c *checkout) must(script string) string {
+	c.t.Helper()
+	out, exitCode := c.shell(script)
+	if exitCode != 0 {
+		c.t.Fatalf("%s: exit code %d: %s", script, exitCode, out)
+	}
+	return out
+}
+
+func ciRun(t *testing.T, outputs map[string]string, args ...string) (output string, exitCode int) {
+	t.Helper()
+	return newCheckout(t, outputs).shell(".ci/run " + strings.Join(args, " "))
+}
+
+func TestCISkipsAStepOnlyAfterAPassWithTheSameInputs(t *testing.T) {
+	const gate = ".ci/run quick"
+	for name, c := range map[string]struct {
+		first, second string
+		cached        bool
+	}{
+		"nothing changed":            {gate, gate, true},
+		"an ignored file":            {gate, "touch bin/spillway;" + gate, true},
+		"a file that it never reads": {gate, "mkdir -p sdk/python/src; touch sdk/python/src/new.py;" + gate, true},
+		"a changed file":             {gate, "echo >>engine.go;" + gate, false},
+		"a new file":                 {gate, "touch new.go;" + gate, false},
+		"a deleted file":             {gate, "rm engine.go;" + gate, false},
+		"another mode":               {gate, "chmod -x engine.go;" + gate, false},
+		"another seed":               {gate, "SEED=987654 " + gate, false},
+		"another toolchain":          {gate, "echo 'echo v99' >>bin/node;" + gate, false},
+		"another machine":            {gate, "printf '#!/bin/sh\\n' >bin/uname; chmod +x bin/uname;" + gate, false},
+		"a full run":                 {gate, ".ci/run --full quick", false},
+		"a failure":                  {"! DURING_MAKE='exit 1' " + gate, gate, false},
+		"a failure after a pass":     {gate + "; ! DURING_MAKE='exit 1' .ci/run --full quick", gate, false},
+		"a check that could not run": {"DURING_MAKE='echo NOT RUN: x: y' " + gate, gate, false},
+		"an edit during the run":     {"DURING_MAKE='touch new.go' " + gate, "rm new.go;" + gate, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			repo := newCheckout(t, map[string]string{"quick": passingTest(t, "TestA", "fine\n")})
+			repo.must(c.first)
+			out := repo.must(c.second)
+			ran, reported := strings.Contains(out, "make test"), regexp.MustCompile(`\nquick +cached `).MatchString(out)
+			if ran == c.cached || reported != c.cached || !strings.HasSuffix(out, "\n1 passed, 0 failed, 0 skipped\n") {
+				t.Errorf("ran: %t, reported as cached: %t, want cached: %t: %s", ran, reported, c.cached, out)
+			}
+		})
+	}
+}
+
+func TestCIRunsTheStepsThatReadAChangedSDK(t *testing.T) {
+	repo := newCheckout(t, map[string]string{
+		"quick": passingTest(t, "TestA", "fine\n"), "smoke-sdks": passingTest(t, "TestB", "fine\n"), "lint": "", "docs": "", "vuln": "",
+	})
+	const gate = ".ci/run quick smoke-sdks lint docs vuln"
+	repo.must(gate)
+	repo.write("sdk/typescript/src/worker.ts", "")
+	out := repo.must(gate)
+	for step, want := range map[string]string{"quick": "cached", "smoke-sdks": "ok", "lint": "cached", "docs": "ok"} {
+		if !strings.Contains(out, "=== "+step+": "+want+"\n") {
+			t.Errorf("%s is not %s: %s", step, want, out)
+		}
+	}
+	if out := repo.must(gate); !strings.Contains(out, "=== vuln: ok\n") {
+		t.Errorf("vuln did not consult its database again: %s", out)
+	}
+}
+
 func TestCIReportsBothSuitesThatRunTogether(t *testing.T) {
-	suites := []string{"test", "sim-fixed", "compat", "race"}
+	suites := []string{"quick", "sim-fixed", "compat", "race"}
 	for _, failing := range suites[1:] {
 		outputs := make(map[string]string)
 		for _, name := range suites {
@@ -76,8 +158,8 @@ func TestCIReportsBothSuitesThatRunTogether(t *testing.T) {
 }
 
 func TestOnlyTheFullRunDisablesTheTestCache(t *testing.T) {
-	for args, want := range map[string]string{"test": "make test TESTFLAGS=-json\n", "--full test": "make test TESTFLAGS=-json -count=1\n"} {
-		out, exitCode := ciRun(t, map[string]string{"test": passingTest(t, "TestA", "fine\n")}, strings.Fields(args)...)
+	for args, want := range map[string]string{"quick": "make test SUITE=quick TESTFLAGS=-json\n", "--full quick": "make test SUITE=quick TESTFLAGS=-json -count=1\n"} {
+		out, exitCode := ciRun(t, map[string]string{"quick": passingTest(t, "TestA", "fine\n")}, strings.Fields(args)...)
 		if exitCode != 0 || !strings.Contains(out, want) {
 			t.Errorf(".ci/run %s: exit code %d, want %q in %q", args, exitCode, want, out)
 		}
@@ -101,10 +183,10 @@ func TestCIShowsChecksThatCouldNotRun(t *testing.T) {
 	notrun.Report(&noDatabase, "govulncheck", "no\ndatabase")
 	notrun.Report(&noEngine, "the image", "no engine")
 	outputs := map[string]string{
-		"build":          "",
-		"vuln":           noDatabase.String(),
-		"test":           passingTest(t, "TestA", "fine\n"),
-		"test-packaging": passingTest(t, "TestB", noEngine.String()),
+		"build":     "",
+		"vuln":      noDatabase.String(),
+		"quick":     passingTest(t, "TestA", "fine\n"),
+		"packaging": passingTest(t, "TestB", noEngine.String()),
 	}
 	for name, c := range map[string]struct {
 		args     string
@@ -112,14 +194,14 @@ func TestCIShowsChecksThatCouldNotRun(t *testing.T) {
 		want     []string
 	}{
 		"a check": {"build vuln", 0, []string{`=== vuln: not run\n`, `\nbuild +ok `, `\nvuln +not run .*\n  not run: govulncheck: no database\n`}},
-		"part of a suite": {"test test-packaging vuln", 0, []string{
-			`\ntest +ok `, `\ntest-packaging +partial .*\n  not run: the image: no engine\n`, `\n2 passed, 0 failed, 0 skipped\n$`,
+		"part of a suite": {"quick packaging vuln", 0, []string{
+			`\nquick +ok `, `\npackaging +partial .*\n  not run: the image: no engine\n`, `\n2 passed, 0 failed, 0 skipped\n$`,
 		}},
 		"a strict check": {"--strict vuln", 1, []string{`\nvuln +FAILED .*\n  not run: govulncheck: no database\n`}},
-		"a strict suite": {"--strict test test-packaging", 1, []string{
-			`\ntest +ok `, `\ntest-packaging +FAILED .*\n  not run: the image: no engine\n`, `\n2 passed, 1 failed, 0 skipped\n$`,
+		"a strict suite": {"--strict quick packaging", 1, []string{
+			`\nquick +ok `, `\npackaging +FAILED .*\n  not run: the image: no engine\n`, `\n2 passed, 1 failed, 0 skipped\n$`,
 		}},
-		"strict, and everything ran": {"--strict test build", 0, []string{`\ntest +ok `, `\nbuild +ok `}},
+		"strict, and everything ran": {"--strict quick build", 0, []string{`\nquick +ok `, `\nbuild +ok `}},
 		"a check that fails":         {"lint vuln", 1, []string{`\nlint +FAILED `, `\nvuln +not run `}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 const SkipVariable = "SPILLWAY_SKIP_REGION_CHECK"
 
 // WithoutFunctionURLs returns the regions in which CloudFormation has no function URLs, in alphabetical order.
-// `make test-infra` compares them with the schemas of cfn-lint.
+// `make test SUITE=infra` compares them with the schemas of cfn-lint.
 func WithoutFunctionURLs() []string {
 	return []string{
 		"ap-east-2", "ap-south-2", "ap-southeast-4", "ap-southeast-5", "ap-southeast-6", "ap-southeast-7", "ca-west-1",

@@ -2,5 +2,5 @@
 // construct, gives their declarations to the provider's reader, and runs the program's commands against each shape of a deployment.
 //
 // The tests need the build tag clients, because they require Node.js and what tools/cdklibrary installs. Run them with
-// `make test-cdk`.
+// `make test SUITE=cdk`.
 package cdklibrary

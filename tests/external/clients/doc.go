@@ -8,5 +8,5 @@
 // the programs in examples/, the SQS clients in sqs/ and the SNS clients in sns/.
 //
 // The tests need the build tag clients, because they require Node.js, Python and what tools/clients installs. Run them
-// with `make test-clients`. The tests whose names end in _Smoke need only what `tools/clients smoke` installs.
+// with `make test SUITE=clients`. The tests whose names end in _Smoke need only what `tools/clients smoke` installs.
 package clients

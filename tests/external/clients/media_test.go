@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// mediaSources returns the files of examples/media that a person wrote, without its README. `make test-aws` deploys them.
+// mediaSources returns the files of examples/media that a person wrote, without its README. `make test SUITE=aws` deploys them.
 func mediaSources(t *testing.T) (files []string) {
 	t.Helper()
 	dir := absolute(t, "../../../examples/media")

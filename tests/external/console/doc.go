@@ -7,6 +7,6 @@
 // and name, as a screen reader does.
 //
 // The tests need the build tag browser, because they require Node.js and what tools/chromium installs. The cluster also needs
-// the tag postgres and `tools/servers postgresql minio`. Run them with `make test-console`. The variable ONLY selects tests by a
+// the tag postgres and `tools/servers postgresql minio`. Run them with `make test SUITE=console`. The variable ONLY selects tests by a
 // regular expression, and SCREENSHOTS names a folder that receives a picture of each view and of each failure.
 package console

@@ -3,5 +3,5 @@
 // written.
 //
 // The tests need the build tag clients, because they require Node.js and what tools/duckdb installs. Run them with
-// `make test-duckdb`.
+// `make test SUITE=duckdb`.
 package duckdb

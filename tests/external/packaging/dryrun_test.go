@@ -34,7 +34,7 @@ type candidate struct {
 func TestDryRun(t *testing.T) {
 	source := os.Getenv("RELEASE_DIR")
 	if source == "" {
-		t.Fatal("RELEASE_DIR is not set: run make release-dry-run")
+		t.Fatal("RELEASE_DIR is not set: run make test SUITE=release-dry-run")
 	}
 	t.Chdir("../../..")
 	c := &candidate{dir: t.TempDir()}

@@ -18,7 +18,7 @@ func TestSearch(t *testing.T) {
 	for i := range envInt(t, "SPILLWAY_SEARCH_LOADS", 1) {
 		index := first + i
 		t.Run(strconv.Itoa(index), func(t *testing.T) {
-			t.Logf("make flood-search SEARCH_SEED=%d SEARCH_FIRST=%d SEARCH_LOADS=1", n, index)
+			t.Logf("make test SUITE=flood-search SEARCH_SEED=%d SEARCH_FIRST=%d SEARCH_LOADS=1", n, index)
 			err := examine(generate(t, n, index), func(s scenario) *lambdasim.Result {
 				t.Log(s.command()) // first, because the run may hang or end the test
 				r := lambdasim.Run(t, parse(t, s.flags()))

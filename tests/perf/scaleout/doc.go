@@ -1,8 +1,8 @@
 // Package scaleout measures what several servers achieve on one topic.
 //
-//   - TestServersOnPostgreSQL (make bench-servers) compares the cost of a message on one real server and on four. It needs the
+//   - TestServersOnPostgreSQL (make bench NAME=servers) compares the cost of a message on one real server and on four. It needs the
 //     build tag postgres, and Linux for CPU times.
-//   - TestSimulatedServers (make sim-servers) compares the throughput with and without ownership on up to 32 servers in
+//   - TestSimulatedServers (make bench NAME=simulated-servers) compares the throughput with and without ownership on up to 32 servers in
 //     simulated time, each with a CPU of its own.
 //
 // By default both make only a short run. With SPILLWAY_SCALEOUT=full they measure every row, and with -update they also write the

@@ -33,5 +33,5 @@
 // receive. Each operation changes both the model and a deployment, which is the real code on embedded or memory stores
 // in simulated time. Concurrent requests and store faults are covered by tests/sim and the tests of streams.
 //
-// `make model` selects these tests by the prefix TestManagementModel.
+// `make test SUITE=model` selects these tests by the prefix TestManagementModel.
 package engine

@@ -28,7 +28,7 @@ func TestBackfillUnderFaults(t *testing.T) {
 	})
 }
 
-// TestLargeBackfillUnderFaults_Slow runs on the selected profile, so `make test-profiles` runs it on each.
+// TestLargeBackfillUnderFaults_Slow runs on the selected profile, so `make test SUITE=profiles` runs it on each.
 func TestLargeBackfillUnderFaults_Slow(t *testing.T) {
 	testBackfill(t, resultload.Options{Jobs: resultload.JobsOr(t, 100_000), LastWorkerDies: true})
 }

@@ -22,7 +22,7 @@ func TestJobQueueUnderFaults(t *testing.T) {
 	testsys.EachProfile(t, func(t *testing.T) { testJobQueue(t, jobs) })
 }
 
-// TestLargeJobQueueUnderFaults_Slow runs on the selected profile, so `make test-profiles` runs it on each.
+// TestLargeJobQueueUnderFaults_Slow runs on the selected profile, so `make test SUITE=profiles` runs it on each.
 func TestLargeJobQueueUnderFaults_Slow(t *testing.T) { testJobQueue(t, resultload.JobsOr(t, 100_000)) }
 
 func testJobQueue(t *testing.T, jobs int) {

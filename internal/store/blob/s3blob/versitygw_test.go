@@ -30,7 +30,7 @@ func startVersitygw(t testing.TB) endpoint {
 	t.Helper()
 	binary := versitygwBinary(t)
 	if _, err := os.Stat(binary); err != nil {
-		t.Fatalf("versitygw is not installed: run make test-s3 (%v)", err)
+		t.Fatalf("versitygw is not installed: run make test SUITE=s3 (%v)", err)
 	}
 	address := freeAddress(t)
 	root, sidecar := t.TempDir(), t.TempDir()
