@@ -121,18 +121,29 @@ test("after drain_timeout, jobs are released without counting the delivery", asy
 });
 
 test("the job of a crashed process is retried after its timeout", async (t) => {
-  const { producer, queueEvents, options, drained } = await setUpTrigger(t);
+  const { client, topic, producer, queueEvents, options, drained } = await setUpTrigger(t);
   producer.send("a");
-  const next = await queueEvents({ job_timeout: 5 });
+  const next = await queueEvents();
   const request = signed(await next());
-  const program = `import { WebhookHandler } from "spillway-mq";
-    const webhook = new WebhookHandler({ secret: "${SECRET}", handler: () => process.exit(7) });
+  const program = `import { writeSync } from "node:fs";
+    import { Client, WebhookHandler } from "spillway-mq";
+    let receipt;
+    const recording = async (...request) => {
+      const response = await fetch(...request);
+      receipt ??= (await response.clone().json()).results[0].receipt;
+      return response;
+    };
+    const client = new Client(undefined, { fetch: recording });
+    const webhook = new WebhookHandler({ client, secret: "${SECRET}", handler: () => (writeSync(1, receipt), process.exit(7)) });
     await webhook.fetch(new Request("http://127.0.0.1/hook", ${JSON.stringify(request)}));`;
-  const [code] = await once(spawn(process.execPath, ["--input-type=module", "--eval", program], { stdio: "inherit" }), "exit");
+  const child = spawn(process.execPath, ["--input-type=module", "--eval", program], { stdio: ["ignore", "pipe", "inherit"] });
+  const [[code], receipt] = await Promise.all([once(child, "exit"), buffer(child.stdout)]);
   assert.equal(code, 7);
   const attempts: number[] = [];
   const webhook = new WebhookHandler({ ...options, secret: SECRET, handler: ({ attempt }) => attempts.push(attempt) });
   await webhook.fetch(post(request));
+  // This stands in for the rest of the job's timeout. A short one could pass before the process has started.
+  await client.call("POST", `/v1/topics/${topic}/subscriptions/s/extend`, { receipts: [String(receipt)], visibility_timeout: 1 });
   await webhook.fetch(post(signed(await next())));
   await webhook.stop();
   assert.deepEqual(attempts, [2]);

@@ -5,6 +5,7 @@ package clients
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -74,11 +75,18 @@ func failoverToOtherDeployment(t *testing.T, f *fixture) {
 	f.create(workerTopic, client.SubscriptionConfig{})
 	other.create(workerTopic, client.SubscriptionConfig{})
 	other.Kill()
-	endpoints, messages := f.URL()+","+other.URL(), numbered(2, "a")
-	producer, consumer := f.worker.start(t, "produce", endpoints), f.worker.start(t, "consume", endpoints, f.handlerURL)
+	// A send on an idle connection that has just broken has an unknown outcome, which is another error. So the producer keeps none.
+	front := httptest.NewUnstartedServer(f.startGateway())
+	front.Config.SetKeepAlivesEnabled(false)
+	front.Start()
+	t.Cleanup(front.Close)
+	producer := f.worker.start(t, "produce", front.URL+","+other.URL())
+	consumer := f.worker.start(t, "consume", f.URL()+","+other.URL(), f.handlerURL)
+	messages := numbered(2, "a")
 	producer.writeLines(messages[:1])
 	expectEqual(t, "handled", append(f.handle(consumer, 1), f.drain(consumer)...), messages[:1])
 
+	front.Close() // waits for the response to the first send, which can follow its delivery
 	other.Start()
 	f.Kill()
 	producer.writeLines(messages[1:])
