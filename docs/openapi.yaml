@@ -683,7 +683,8 @@ paths:
         Creates the topic with its subscription `workers`, and the topics `NAME.results`, `NAME.dead` and `NAME.done`. Jobs are
         submitted with an ordinary send, and a worker is an ordinary consumer of `workers`.
 
-        Idempotent: it completes a creation that was interrupted, and otherwise does what `openJobQueue` does.
+        Idempotent: it completes a creation that was interrupted, and otherwise does what `openJobQueue` does. It also applies a limit,
+        rate or retry setting that differs from what was last named, unless the queue is declared or that value was replaced within the last day.
       requestBody:
         content:
           application/json:
@@ -696,7 +697,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/JobQueue" }
         "200":
-          description: It already exists, and has the settings that the request names.
+          description: It already exists, and has the settings that the request names, except for those in `difference`.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -723,14 +724,15 @@ paths:
       summary: Open a job queue that exists.
       description: |
         Changes nothing, and needs no administrator. Fails with `topic_not_found` unless the queue has been created completely, with
-        `not_job_queue` for another topic, and with `topic_exists` or `subscription_exists` if a setting that the request names differs.
+        `not_job_queue` for another topic, and with `topic_exists` or `subscription_exists` if the request names a change that could drop or
+        reorder jobs. If the response has `needs_update`, send the same body to `createJobQueue`.
       requestBody:
         content:
           application/json:
             schema: { $ref: "#/components/schemas/JobQueueConfig" }
       responses:
         "200":
-          description: The job queue has the settings that the request names.
+          description: The job queue has the settings that the request names, except for those in `difference`.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -4247,6 +4249,12 @@ components:
         backfill: { type: boolean, description: The queue is a backfill. }
         retry_of: { type: string, description: The backfill whose failures this one retries. }
         created_at: { $ref: "#/components/schemas/Time" }
+        difference:
+          type: string
+          description: Says which of the named settings are not in force, and why. Without `needs_update`, it is also in the header `Spillway-Warning`.
+        needs_update:
+          type: boolean
+          description: The same request to `createJobQueue` would apply or note a setting. If that is forbidden, use the queue as it is, and report `difference`.
     JobQueueStatus:
       type: object
       description: The counts from `not_sent` to `removed` add up to `jobs`, unless the subscription was deleted.

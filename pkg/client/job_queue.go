@@ -28,8 +28,9 @@ type JobQueue struct {
 // JobQueue opens a job queue, or creates it if it does not exist. Opening takes one request, and any right on the queue. Creating needs the
 // right admin.
 //
-// Nil fields of config take a job queue's defaults. An existing queue is never changed: if it differs in a field that config sets, the
-// error is ErrTopicExists or ErrSubscriptionExists. A topic that is no job queue is refused with ErrNotJobQueue.
+// Nil fields of config take a job queue's defaults. With the right admin, a limit, rate or retry setting that has changed in config is
+// applied to an existing queue. If the queue keeps another value, for example an operator's, Options.OnWarning is told. A change that could
+// drop or reorder jobs is refused with ErrTopicExists or ErrSubscriptionExists, and a topic that is no job queue with ErrNotJobQueue.
 func (c *Client) JobQueue(ctx context.Context, name string, config JobQueueConfig) (*JobQueue, error) {
 	layout, err := c.OpenJobQueue(ctx, name, config)
 	if errors.Is(err, ErrTopicNotFound) {
@@ -37,11 +38,25 @@ func (c *Client) JobQueue(ctx context.Context, name string, config JobQueueConfi
 		if api, ok := errors.AsType[*APIError](err); ok && api.Code == queue.CodeForbidden {
 			api.Message = "the job queue " + name + " does not exist, and an admin must create or declare it: " + api.Message
 		}
+	} else if err == nil && layout.NeedsUpdate {
+		err = c.updateJobQueue(ctx, layout, config)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return &JobQueue{client: c, name: name, layout: layout}, nil
+}
+
+// updateJobQueue asks the server to apply config. If the caller may not, it reports the difference.
+func (c *Client) updateJobQueue(ctx context.Context, opened *wire.JobQueue, config JobQueueConfig) error {
+	_, err := c.CreateJobQueue(ctx, opened.Name, config)
+	if !errors.Is(err, ErrForbidden) {
+		return err
+	}
+	if opened.Difference != "" {
+		c.onWarning(opened.Difference)
+	}
+	return nil
 }
 
 // ExistingJobQueue is JobQueue for a queue that must not be created. The error is ErrTopicNotFound if it does not exist.

@@ -8,7 +8,7 @@ import (
 )
 
 // CreateJobQueue creates a job queue, or the parts that it lacks, and needs the right admin. Nil fields of config take a job
-// queue's defaults. It fails with ErrTopicExists or ErrSubscriptionExists if the queue differs in a field that config sets.
+// queue's defaults. It applies config to an existing queue as Client.JobQueue does.
 func (c *Client) CreateJobQueue(ctx context.Context, name string, config wire.JobQueueConfig) (*wire.JobQueue, error) {
 	out := new(wire.JobQueue)
 	return out, c.onTopic(ctx, name, &request{
@@ -16,7 +16,7 @@ func (c *Client) CreateJobQueue(ctx context.Context, name string, config wire.Jo
 	})
 }
 
-// OpenJobQueue returns the names of an existing job queue's parts, and compares config as CreateJobQueue does. It needs any right on
+// OpenJobQueue returns the names of an existing job queue's parts, and compares config with it, but changes nothing. It needs any right on
 // the topic, and fails with ErrTopicNotFound if the queue does not exist. To submit or run jobs, use Client.JobQueue.
 func (c *Client) OpenJobQueue(ctx context.Context, name string, config wire.JobQueueConfig) (*wire.JobQueue, error) {
 	out := new(wire.JobQueue)

@@ -2,8 +2,8 @@ package compat
 
 import "fmt"
 
-// jobQueue leaves a job queue with a job in each state: the outcomes of the job index, a redrive, cancel marks, a cancelled claim, progress
-// and the dedup IDs of a key.
+// jobQueue leaves a job queue with a job in each state: the outcomes of the job index, a redrive, cancel marks, a cancelled claim, progress,
+// the dedup IDs of a key, and the history of a setting.
 func (s *scenario) jobQueue() {
 	const queue, workers = "/v1/topics/renders", "/v1/topics/renders/subscriptions/workers"
 	s.do("PUT "+queue+"/job-queue", `{"topic":{"dedup_window":604800},"subscription":{"visibility_timeout":40000,"result_lookup":2592000}}`)
@@ -53,7 +53,11 @@ func (s *scenario) jobQueue() {
 	for _, id := range ids {
 		lookups = append(lookups, step{Do: "GET " + queue + ".results/results/" + id + "?topic=renders&subscription=workers"})
 	}
-	s.record(step{Do: "POST " + queue + "/job-queue/open", Body: "{}"})
+	s.do("PATCH "+workers, `{"max_in_flight":1000}`)
+	s.record(
+		step{Do: "POST " + queue + "/job-queue/open", Body: "{}"},
+		step{Do: "POST " + queue + "/job-queue/open", Body: `{"subscription":{"max_in_flight":20000}}`},
+	)
 	s.record(lookups...)
 	s.record(
 		settle("extend", cancelled, `,"visibility_timeout":60`), result(cancelled), settle("release", interrupted, `,"delay":0`),

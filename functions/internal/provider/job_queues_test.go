@@ -65,6 +65,27 @@ func TestJobQueueKeepsLessOnlyWhenAskedAndAfterTheDeployment(t *testing.T) {
 	})
 }
 
+func TestCodeDoesNotChangeAJobQueueThatAStackDeclares(t *testing.T) {
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		start := func() string {
+			q, err := d.CreateJobQueue(t.Context(), "videos", wire.JobQueueConfig{Subscription: wire.SubscriptionConfig{MaxDeliveries: new(3)}})
+			d.must(err)
+			return q.Difference
+		}
+		r := d.resource("Media", "Queues")
+		r.apply("job-queues: {videos: {}}")
+		d.resource("Encoder", "Trigger").apply("job-queues: {videos: {existing: true, trigger: {function: encode}}}")
+		d.resource("Audit", "Parts").apply("topics: {videos: {subscriptions: {workers: {}}}}")
+		contains(t, start(), "max_deliveries: 5, not 3 (the queue follows its declaration")
+		d.hasVideosSettings(videosDefaults)
+		r.remove()
+		if got := start(); got != "" {
+			t.Errorf("without the declaration, got the difference %q", got)
+		}
+		d.hasVideosSettings("3" + videosDefaults[1:])
+	})
+}
+
 func TestRemovalOfAJobQueue(t *testing.T) {
 	for name, c := range map[string]struct {
 		prepare       func(*deployment)

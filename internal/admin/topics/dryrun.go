@@ -34,7 +34,7 @@ func (s *Service) DryRunUpdate(ctx context.Context, name string, patch *wire.Top
 	if err := checkModifiedAt(m.Topic, patch.IfModifiedAt); err != nil {
 		return nil, nil, err
 	}
-	updated, err := s.patched(ctx, m, m.Topic, patch, nil)
+	updated, err := s.patched(ctx, m, m.Topic, patch, updateOptions{})
 	return m, updated, err
 }
 

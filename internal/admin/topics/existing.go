@@ -26,6 +26,17 @@ func matchExistingTopic(name string, have, want Config, named wire.TopicPatch) e
 		have.Delays = want.Delays // see matchUnsetDelays
 	}
 	diffs := differences(TopicSettings(&have, new(wire.TopicPatch)), TopicSettings(&want, &named))
+	diffs = append(diffs, attributeDifferences(have, want)...)
+	if len(diffs) == 0 {
+		return nil
+	}
+	return &queue.Error{
+		Op: "create topic", Subject: name, Kind: queue.KindExists, Code: queue.CodeTopicExists,
+		Message: "the topic already exists with a different configuration (" + strings.Join(diffs, "; ") + "); use PATCH to change it",
+	}
+}
+
+func attributeDifferences(have, want Config) (diffs []string) {
 	for _, key := range slices.Sorted(maps.Keys(want.Attributes)) {
 		stored, requested := "unset", strconv.Quote(want.Attributes[key])
 		if value, ok := have.Attributes[key]; ok {
@@ -35,13 +46,7 @@ func matchExistingTopic(name string, have, want Config, named wire.TopicPatch) e
 			diffs = append(diffs, difference("attributes."+key, stored, requested))
 		}
 	}
-	if len(diffs) == 0 {
-		return nil
-	}
-	return &queue.Error{
-		Op: "create topic", Subject: name, Kind: queue.KindExists, Code: queue.CodeTopicExists,
-		Message: "the topic already exists with a different configuration (" + strings.Join(diffs, "; ") + "); use PATCH to change it",
-	}
+	return diffs
 }
 
 // matchUnsetDelays completes matchExistingTopic for a request that names delays. A topic that was created with
@@ -58,22 +63,36 @@ func (s *Service) matchUnsetDelays(ctx context.Context, name string, existing St
 	return existing, nil
 }
 
-// matchExistingSubscription returns the stored subscription if it matches the request, and an Exists error otherwise. The
-// request may name a topic that the subscription refers to by its original name or by a current one.
+// matchExistingSubscription returns the stored subscription if it matches the request, and an Exists error otherwise.
 func (s *Service) matchExistingSubscription(
 	ctx context.Context, m *catalog.Map, stored, want *record.Subscription, named wire.SubscriptionConfig,
 ) (*record.Subscription, error) {
+	have, diffs, err := s.compareExistingSubscription(ctx, m, stored, want, named)
+	if err != nil || len(diffs) == 0 {
+		return have, err
+	}
+	return nil, &queue.Error{
+		Op: "create subscription", Subject: want.Name, Kind: queue.KindExists, Code: queue.CodeSubscriptionExists,
+		Message: "the subscription already exists with a different configuration (" + strings.Join(diffs, "; ") +
+			"); use PATCH to change it, or seek to move it",
+	}
+}
+
+// compareExistingSubscription returns the stored subscription with the current names of its topics, and how it differs from the request.
+// The request may name such a topic by its original name or by a current one.
+func (s *Service) compareExistingSubscription(
+	ctx context.Context, m *catalog.Map, stored, want *record.Subscription, named wire.SubscriptionConfig,
+) (have *record.Subscription, diffs []string, err error) {
 	for _, role := range record.ReferenceRoles() {
 		if stored.Reference(role).Name == want.Reference(role).Name {
 			continue
 		}
 		if _, err := s.resolveReference(ctx, want, role); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
-	have, err := s.withCurrentNames(ctx, m, stored)
-	if err != nil {
-		return nil, err
+	if have, err = s.withCurrentNames(ctx, m, stored); err != nil {
+		return nil, nil, err
 	}
 	for _, role := range record.ReferenceRoles() {
 		wanted, current := want.Reference(role), have.Reference(role)
@@ -81,15 +100,7 @@ func (s *Service) matchExistingSubscription(
 			want = want.Bind(role, wanted.ID, current.Name)
 		}
 	}
-	diffs := subscriptionDifferences(catalog.CallerOf(ctx).Visible, have, want, named)
-	if len(diffs) == 0 {
-		return have, nil
-	}
-	return nil, &queue.Error{
-		Op: "create subscription", Subject: want.Name, Kind: queue.KindExists, Code: queue.CodeSubscriptionExists,
-		Message: "the subscription already exists with a different configuration (" + strings.Join(diffs, "; ") +
-			"); use PATCH to change it, or seek to move it",
-	}
+	return have, subscriptionDifferences(catalog.CallerOf(ctx).Visible, have, want, named), nil
 }
 
 // subscriptionDifferences is differences for a subscription, including its ordering and start. It hides the names of topics

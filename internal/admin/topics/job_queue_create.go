@@ -24,7 +24,8 @@ type JobQueueRequest struct {
 }
 
 // CreateJobQueue creates the topics and the subscription of a job queue in one transaction. If the queue exists, it is
-// OpenJobQueue, except that it creates the parts that have been deleted. created reports whether it has created anything.
+// OpenJobQueue, except that it creates the parts that have been deleted, and applies the settings that have changed in the caller's code.
+// created reports whether it has created anything.
 //
 // Errors are as for OpenJobQueue and Create, and: Exists with CodeTopicExists if a companion's name is taken; Denied if the caller's
 // scope lacks such a name. After OutcomeUnknown, the call can be repeated.
@@ -56,11 +57,15 @@ func (s *Service) CreateJobQueue(ctx context.Context, name string, r JobQueueReq
 			return JobQueue{}, false, queue.Unsure(err, created)
 		}
 	}
-	if !created {
-		return p.queue, false, nil
+	q := p.queue
+	if created {
+		if q, err = s.ReadJobQueue(ctx, name); err != nil {
+			return JobQueue{}, true, queue.Unsure(err, true)
+		}
+		q.named = p.queue.named
 	}
-	q, err := s.ReadJobQueue(ctx, name)
-	return q, true, queue.Unsure(err, true)
+	q, err = s.applyNamed(ctx, name, q, r.JobQueueConfig)
+	return q, created, queue.Unsure(err, created)
 }
 
 // jobQueuePlan is one attempt to create what a job queue lacks.
@@ -299,7 +304,8 @@ func (p *jobQueuePlan) planRepair(ctx context.Context, e *nameEntry) (err error)
 		return staleIfNotFound(err)
 	}
 	q := p.queue
-	switch err := p.matchJobQueue(ctx, p.name, q, p.request.JobQueueConfig); {
+	p.queue.named, err = p.compareJobQueue(ctx, p.name, q, p.request.JobQueueConfig)
+	switch {
 	case err != nil:
 		return err
 	case q.hasAttribute(catalog.BackfillRemoving):

@@ -19,6 +19,8 @@ type JobQueue struct {
 	Mark catalog.JobQueueMark
 	// Workers has the current names of the companions. It is nil if the subscription is missing.
 	Workers *record.Subscription
+	// named is set by OpenJobQueue and CreateJobQueue.
+	named comparison
 }
 
 // ReadJobQueue reads a job queue, bypassing the cache. The name may be a link.
@@ -84,14 +86,14 @@ func notJobQueue(name, what string) error {
 	}
 }
 
-// OpenJobQueue returns a job queue that has the settings that the request names. It changes nothing.
+// OpenJobQueue returns a job queue, compared with the settings that the request names: see Difference and NeedsUpdate. It changes nothing.
 //
 // Errors are as for ReadJobQueue, and: NotFound with CodeTopicNotFound if the subscription is missing; Exists with CodeTopicExists or
-// CodeSubscriptionExists if a setting differs; Invalid.
+// CodeSubscriptionExists if a setting differs that code cannot change; Invalid.
 func (s *Service) OpenJobQueue(ctx context.Context, name string, request wire.JobQueueConfig) (JobQueue, error) {
 	q, err := s.ReadJobQueue(ctx, name)
 	if err == nil {
-		err = s.matchJobQueue(ctx, name, q, request)
+		q.named, err = s.compareJobQueue(ctx, name, q, request)
 	}
 	if err == nil && q.Workers == nil {
 		err = &queue.Error{
@@ -100,53 +102,6 @@ func (s *Service) OpenJobQueue(ctx context.Context, name string, request wire.Jo
 		}
 	}
 	return q, err
-}
-
-// matchJobQueue compares a queue with the settings that a request names. Unlike the creation of a subscription, it compares no
-// omitted ordering: those who submit jobs need not know how they are run.
-func (s *Service) matchJobQueue(ctx context.Context, name string, q JobQueue, request wire.JobQueueConfig) error {
-	if err := matchBackfill(name, q, request.Backfill); err != nil {
-		return err
-	}
-	patch := patchOfConfig(request.Topic)
-	topic, err := PatchConfig(q.Topic.Config, patch)
-	if err == nil {
-		err = matchExistingTopic(name, q.Topic.Config, topic, patch)
-	}
-	if err != nil || q.Workers == nil {
-		return err
-	}
-	stored, named := q.Subscriptions[wire.JobQueueSubscription], request.Subscription
-	named.Start = nil
-	want := *stored
-	if want.SubscriptionConfig, err = NewSubscriptionConfig(OverlaySettings(ExportSubscriptionConfig(&stored.SubscriptionConfig), named)); err != nil {
-		return err
-	}
-	for _, c := range Companions() { // the comparison would reveal whether another tenant's topic exists
-		if other := want.Reference(c.Role).Name; other != stored.Reference(c.Role).Name && !catalog.CallerOf(ctx).Visible.Covers(other) {
-			return &queue.Error{Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: fmt.Sprintf("the token has no right for %q", other)}
-		}
-	}
-	_, err = s.matchExistingSubscription(ctx, q.Map, stored, &want, named)
-	return err
-}
-
-func matchBackfill(name string, q JobQueue, want *wire.BackfillConfig) error {
-	have, difference := q.Mark, "the same number, but with other bodies, keys, headers or order"
-	switch {
-	case want == nil:
-		return nil
-	case !have.Backfill || q.Via != "":
-		return notJobQueue(name, "backfill")
-	case want.RetryOf != "" && have.RetryOf == "":
-		return jobQueueConflict(name, "backfill %s exists, but is not a retry", name)
-	case want.Jobs != have.Jobs:
-		difference = fmt.Sprint(want.Jobs)
-	case want.Checksum == have.Checksum:
-		return nil
-	}
-	return jobQueueConflict(name, "the jobs have changed: backfill %s began with %d, and this run has %s; "+
-		"resume it with the original input and flags, or choose another name", name, have.Jobs, difference)
 }
 
 func jobQueueConflict(name, format string, args ...any) error {

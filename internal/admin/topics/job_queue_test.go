@@ -259,7 +259,7 @@ func TestOpeningComparesOnlyNamedSettings(t *testing.T) {
 	f.Must(f.update(`{"max_deliveries":9}`))
 	f.WantOps("opening", "get name 1, query topic 1", func() { f.Must(f.open("videos", config)) })
 	for config, code := range map[string]queue.Code{
-		`{"subscription":{"max_deliveries":5}}`:                queue.CodeSubscriptionExists,
+		`{"subscription":{"result_lookup":600}}`:               queue.CodeSubscriptionExists,
 		`{"subscription":{"ordering":"none"}}`:                 queue.CodeSubscriptionExists,
 		`{"subscription":{"dead_letter_topic":"videos.done"}}`: queue.CodeSubscriptionExists,
 		`{"topic":{"dedup_window":0}}`:                         queue.CodeTopicExists,

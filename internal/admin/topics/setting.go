@@ -25,6 +25,9 @@ type Setting struct {
 	// AlwaysCompared marks a setting that an application's correctness depends on. A creation that omits it matches an
 	// existing subscription only if that has the default.
 	AlwaysCompared bool
+	// FollowsCode marks a limit, rate or retry setting, which the creation of an existing job queue changes. Its change must neither drop
+	// a job nor reorder those of a key.
+	FollowsCode bool
 	// ZeroEquals is the JSON value that zero stands for, if that is the same in every deployment.
 	ZeroEquals string
 	// ZeroMeans is the audit log's word for a zero value that has a special meaning.

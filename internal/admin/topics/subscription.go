@@ -122,7 +122,7 @@ func (s *Service) CreateSubscriptionWith(
 			patch = patchOf(m)
 		}
 		if patch != nil && err == nil {
-			next, err := s.patched(ctx, m, m.Topic, patch, nil)
+			next, err := s.patched(ctx, m, m.Topic, patch, updateOptions{})
 			return append([]meta.Op{s.putNew(sub), s.putAt(next, m.Version)}, s.compactorWork(m, patch)...), err
 		}
 		// Give the topic record a new version. Otherwise a store call that arrives late could restore a subscription
@@ -166,6 +166,8 @@ type SubscriptionHooks struct {
 	Edit func(*SubscriptionConfig) error
 	// ResultDestinations is as in NewSubscription.
 	ResultDestinations record.Scope
+	// named is as for noteSettings.
+	named []namedSetting
 }
 
 // UpdateSubscriptionWith is UpdateSubscription with hooks.
@@ -178,7 +180,7 @@ func (s *Service) UpdateSubscriptionWith(
 	}
 	var requested SubscriptionConfig
 	applySettings(SubscriptionSettings(&requested, &patch))
-	call := subscriptionCall{op: "update subscription", topic: topic, name: name}
+	call := subscriptionCall{op: "update subscription", topic: topic, name: name, named: hooks.named}
 	sub, err := s.changeSubscriptionOf(ctx, m, call, func(sub *record.Subscription) error {
 		if err := runHook(hooks.If, sub); err != nil {
 			return err
@@ -316,6 +318,8 @@ type subscriptionCall struct {
 	rewinds bool
 	// editsTrigger is set if a filter policy may grow, which also gives the topic record a new version.
 	editsTrigger bool
+	// named is as for noteSettings.
+	named []namedSetting
 }
 
 // changeSubscription reloads the topic and updates the subscription by compare-and-swap. The extra ops join the same
@@ -370,7 +374,11 @@ func (s *Service) changeSubscriptionOf(
 		if followers, err = s.followWorkers(ctx, m, old, &next); err != nil {
 			return nil, nil, err
 		}
-		extra := slices.Concat(extra, followers)
+		history, err := s.noteWorkersSettings(ctx, m, old, &next, call.named)
+		if err != nil {
+			return nil, nil, err
+		}
+		extra := slices.Concat(extra, followers, history)
 		if growth := next.Trigger.FilterBytes() - old.Trigger.FilterBytes(); growth > 0 {
 			putTopic, err := s.reserveFilterBytes(ctx, m, call.name, growth)
 			return &next, append(slices.Clip(extra), putTopic), err

@@ -24,19 +24,19 @@ func SubscriptionDefaults() SubscriptionConfig {
 func SubscriptionSettings(c *SubscriptionConfig, api *wire.SubscriptionConfig) []Setting {
 	return []Setting{{
 		Name: "visibility_timeout", Field: seconds(&c.VisibilityTimeout, &api.VisibilityTimeout), Reset: queue.DefaultVisibilityTimeout.String(),
-		Group: GroupRetries, Usage: "how long claimed messages are hidden from other consumers (default 30s)",
+		Group: GroupRetries, FollowsCode: true, Usage: "how long claimed messages are hidden from other consumers (default 30s)",
 	}, {
 		Name: "max_deliveries", Field: plain(&c.MaxDeliveries, &api.MaxDeliveries), ZeroMeans: "unlimited", Reset: "0",
-		Group: GroupRetries, Usage: "number of deliveries after which a message moves to --dead-letter-topic; 0 = no limit",
+		Group: GroupRetries, FollowsCode: true, Usage: "number of deliveries after which a message moves to --dead-letter-topic; 0 = no limit",
 	}, {
 		Name: "dead_letter_topic", Field: plain(&c.DeadLetterTopic, &api.DeadLetterTopic),
 		Group: GroupRetries, Usage: "`topic` that receives messages after --max-deliveries failed deliveries",
 	}, {
 		Name: "backoff", Field: secondsList(&c.Backoff, &api.Backoff), ZeroMeans: none,
-		Group: GroupRetries, Usage: "retry `delays` after the first, second, … failed delivery, as in 1s,10s,5m",
+		Group: GroupRetries, FollowsCode: true, Usage: "retry `delays` after the first, second, … failed delivery, as in 1s,10s,5m",
 	}, {
 		Name: "backoff_jitter", Field: plain(&c.BackoffJitter, &api.BackoffJitter), Optional: true, Advisory: true, Reset: "0",
-		Group: GroupRetries, Usage: "shorten each retry delay by a random `fraction` up to this one, from 0 to 1",
+		Group: GroupRetries, FollowsCode: true, Usage: "shorten each retry delay by a random `fraction` up to this one, from 0 to 1",
 	}, {
 		Name: "result_topic", Field: plain(&c.ResultTopic, &api.ResultTopic), Optional: true,
 		Group: GroupResults, Usage: "`topic` that receives the results of the jobs",
@@ -45,27 +45,27 @@ func SubscriptionSettings(c *SubscriptionConfig, api *wire.SubscriptionConfig) [
 		Group: GroupResults, Usage: "how long a result can be looked up by its job's ID, from 1m to 30d; 0 = no lookups",
 	}, {
 		Name: "max_in_flight", Field: plain(&c.MaxInFlight, &api.MaxInFlight), Reset: strconv.Itoa(queue.DefaultMaxInFlight),
-		Group: GroupLimits, Usage: "maximum number of messages claimed at once, per segment (default 20000)",
+		Group: GroupLimits, FollowsCode: true, Usage: "maximum number of messages claimed at once, per segment (default 20000)",
 	}, {
 		Name: "max_in_flight_per_key", Field: plain(&c.MaxInFlightPerKey, &api.MaxInFlightPerKey), Optional: true, ZeroMeans: "unlimited", Reset: "0",
-		Group: GroupLimits, Usage: "maximum number of messages of one key claimed at once; 0 = no limit",
+		Group: GroupLimits, FollowsCode: true, Usage: "maximum number of messages of one key claimed at once; 0 = no limit",
 	}, {
 		Name: "rate_limit", Field: rateLimit(&c.RateLimit, &api.RateLimit), Optional: true, ZeroMeans: "off", Reset: "off",
-		Group: GroupLimits, Usage: "maximum `rate` of deliveries to all consumers together: 100/s, 5/10s, 1000/hour, or off",
+		Group: GroupLimits, FollowsCode: true, Usage: "maximum `rate` of deliveries to all consumers together: 100/s, 5/10s, 1000/hour, or off",
 	}, {
 		Name: "rate_limit_per_key", Field: rateLimit(&c.RateLimitPerKey, &api.RateLimitPerKey), Optional: true, ZeroMeans: "off", Reset: "off",
-		Group: GroupLimits, Usage: "maximum `rate` of deliveries of each key, or off",
+		Group: GroupLimits, FollowsCode: true, Usage: "maximum `rate` of deliveries of each key, or off",
 	}, {
 		Name: "fair", Field: plain(&c.Fair, &api.Fair), Optional: true, Reset: "false",
-		Group: GroupLimits, Usage: "keep a key with a large backlog from delaying other keys",
+		Group: GroupLimits, FollowsCode: true, Usage: "keep a key with a large backlog from delaying other keys",
 	}, {
 		Name: "filter", Field: plain(&c.Filter, &api.Filter), Optional: true, AlwaysCompared: true,
 		Group: GroupSelection, Usage: "deliver only messages whose headers match this `term`: kind=new, kind!=old, kind^=re, size=1..5, kind, !kind, or JSON; " +
 			`may be repeated; "" matches all`,
 	}, {
 		Name: "max_latency", Field: seconds(&c.MaxLatency, &api.MaxLatency), Optional: true, Advisory: true, ZeroMeans: "default", Reset: "0",
-		ZeroEquals: queue.Plain(queue.DefaultMaxLatency.Seconds()),
-		Group:      GroupMonitoring, Usage: "how long a message may take from becoming due until it is finished, before the status reports an error; 0 = the default (15m)",
+		ZeroEquals: queue.Plain(queue.DefaultMaxLatency.Seconds()), FollowsCode: true,
+		Group: GroupMonitoring, Usage: "how long a message may take from becoming due until it is finished, before the status reports an error; 0 = the default (15m)",
 	}}
 }
 

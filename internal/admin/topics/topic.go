@@ -220,24 +220,29 @@ func (s *Service) Update(ctx context.Context, name string, patch wire.TopicPatch
 
 // UpdateIf is Update with an optional precondition on the current topic record. Its error is returned unchanged.
 func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPatch, precondition func(*record.Topic) error) (Status, error) {
-	return s.update(ctx, name, patch, precondition, nil)
+	return s.update(ctx, name, patch, updateOptions{precondition: precondition})
 }
 
 // UpdateWithDelays is Update that also restores an earlier Config.Delays. A patch can neither unset that, nor set it to
 // record.DelaysIgnored beside a default delay.
 func (s *Service) UpdateWithDelays(ctx context.Context, name string, patch wire.TopicPatch, delays string) (Status, error) {
 	patch.Delays = nil
-	return s.update(ctx, name, patch, nil, &delays)
+	return s.update(ctx, name, patch, updateOptions{delays: &delays})
 }
 
-func (s *Service) update(
-	ctx context.Context, name string, patch wire.TopicPatch, precondition func(*record.Topic) error, delays *string,
-) (Status, error) {
+// updateOptions are optional. precondition is as for UpdateIf, delays as for UpdateWithDelays, and named as for noteSettings.
+type updateOptions struct {
+	precondition func(*record.Topic) error
+	delays       *string
+	named        []namedSetting
+}
+
+func (s *Service) update(ctx context.Context, name string, patch wire.TopicPatch, o updateOptions) (Status, error) {
 	check := func(t *record.Topic) error {
 		if err := checkModifiedAt(t, patch.IfModifiedAt); err != nil {
 			return err
 		}
-		return runHook(precondition, t)
+		return runHook(o.precondition, t)
 	}
 	m, err := s.catalog.Reload(ctx, name)
 	if err != nil {
@@ -262,7 +267,7 @@ func (s *Service) update(
 		if err := check(old); err != nil {
 			return nil, err
 		}
-		return s.patched(ctx, m, old, &patch, delays)
+		return s.patched(ctx, m, old, &patch, o)
 	}, s.compactorWork(m, &patch)...)
 	s.catalog.Invalidate(m.Name)
 	if err != nil {
@@ -292,10 +297,10 @@ func checkModifiedAt(t *record.Topic, at wire.Time) error {
 	}
 }
 
-// patched returns a copy of the topic record with the patch applied. delays is nil, or as for UpdateWithDelays.
-func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic, patch *wire.TopicPatch, delays *string) (*record.Topic, error) {
+// patched returns a copy of the topic record with the patch applied.
+func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic, patch *wire.TopicPatch, o updateOptions) (*record.Topic, error) {
 	config := old.Config
-	config.Delays = *cmp.Or(delays, &config.Delays)
+	config.Delays = *cmp.Or(o.delays, &config.Delays)
 	config, err := PatchConfig(config, *patch)
 	if err != nil {
 		return nil, err
@@ -322,6 +327,9 @@ func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic
 		// Do this even if the default delay stays above 0: this patch may shorten max_delay, and a later one may set
 		// the default delay to 0.
 		topic.DelayedUntil = max(old.DelayedUntil, now.Add(old.Config.MaxDelay+catalog.DelayedSlack))
+	}
+	if err := noteJobsSettings(old, topic, o.named, now); err != nil {
+		return nil, err
 	}
 	return topic, nil
 }

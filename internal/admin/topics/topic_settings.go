@@ -24,10 +24,10 @@ func TopicSettings(c *Config, api *wire.TopicPatch) []Setting {
 		Group: GroupRetention, Usage: "drop messages that every subscription and reader group has finished, this long after they became visible; 0 or forever = no limit",
 	}, {
 		Name: "max_backlog_bytes", Field: plain(&c.MaxBacklogBytes, &api.MaxBacklogBytes), Optional: true, ZeroMeans: "unlimited", Reset: "0",
-		Group: GroupRetention, Usage: "refuse sends while the unfinished messages have this size, as in 10GB; 0 = no limit",
+		Group: GroupRetention, FollowsCode: true, Usage: "refuse sends while the unfinished messages have this size, as in 10GB; 0 = no limit",
 	}, {
 		Name: "max_message_bytes", Field: plain(&c.MaxMessageBytes, &api.MaxMessageBytes), Reset: "1MiB",
-		Group: GroupRetention, Usage: "maximum size of a body that is sent through the server (default 1MiB)",
+		Group: GroupRetention, FollowsCode: true, Usage: "maximum size of a body that is sent through the server (default 1MiB)",
 	}, {
 		Name: "partition_key", Field: plain(&c.PartitionKey, &api.PartitionKey),
 		Group: GroupMessages, Usage: "`rule` that derives a key for messages without one: $.path into a JSON body, or header:name",
@@ -39,7 +39,7 @@ func TopicSettings(c *Config, api *wire.TopicPatch) []Setting {
 		Group: GroupMessages, Usage: "delay for messages that have none; if above 0, per-message delays are always allowed",
 	}, {
 		Name: "max_delay", Field: seconds(&c.MaxDelay, &api.MaxDelay), Reset: "15m",
-		Group: GroupMessages, Usage: "longest delay a message may have (default 15m)",
+		Group: GroupMessages, FollowsCode: true, Usage: "longest delay a message may have (default 15m)",
 	}, {
 		Name: "default_ttl", Field: seconds(&c.DefaultTTL, &api.DefaultTTL), ZeroMeans: none, Reset: "0",
 		Group: GroupMessages, Usage: "default time to live; 0 = never expire (default 0)",
@@ -60,16 +60,16 @@ func TopicSettings(c *Config, api *wire.TopicPatch) []Setting {
 		Group: GroupCompaction, Usage: "also write the topic's history as files in this `format`: parquet or none",
 	}, {
 		Name: "min_segments", Field: plain(&c.MinSegments, &api.Scaling.MinSegments), Reset: "1",
-		Group: GroupScaling, Usage: "minimum number of open segments; a new topic starts with this many",
+		Group: GroupScaling, FollowsCode: true, Usage: "minimum number of open segments; a new topic starts with this many",
 	}, {
 		Name: "max_segments", Field: plain(&c.MaxSegments, &api.Scaling.MaxSegments), ZeroMeans: "default", Reset: "0",
-		Group: GroupScaling, Usage: "maximum number of open segments; 0 = default (256)",
+		Group: GroupScaling, FollowsCode: true, Usage: "maximum number of open segments; 0 = default (256)",
 	}, {
 		Name: "target_messages", Field: plain(&c.TargetMessages, &api.Scaling.TargetMessagesPerSecond), ZeroMeans: "default", Reset: "0",
-		Group: GroupScaling, Usage: "messages per second that one segment should carry; 0 = server default",
+		Group: GroupScaling, FollowsCode: true, Usage: "messages per second that one segment should carry; 0 = server default",
 	}, {
 		Name: "target_bytes", Field: plain(&c.TargetBytes, &api.Scaling.TargetBytesPerSecond), ZeroMeans: "default", Reset: "0",
-		Group: GroupScaling, Usage: "bytes per second that one segment should carry; 0 = server default",
+		Group: GroupScaling, FollowsCode: true, Usage: "bytes per second that one segment should carry; 0 = server default",
 	}}
 }
 

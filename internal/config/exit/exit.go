@@ -240,6 +240,7 @@ func Line(err error, endpoint string) string {
 	case hint != "" && (strings.Contains(e.Message, "a link to ") || strings.Contains(e.Message, "the link is suspended")): // no topic can be created under a link's name
 		line += "; see: spillway link list, and spillway link set LINK TOPIC"
 	case e.APICode() == queue.CodeTopicExists && e.Op != "create topic": // the conflict is the name, not the config
+	case e.APICode() == queue.CodeSubscriptionExists && strings.HasSuffix(e.Op, "job queue"): // the message names the remedy
 	case hint != "":
 		line += "; " + hint
 	case api != nil && api.Retryable && api.Code != queue.CodeTooManyInFlight:

@@ -110,7 +110,11 @@ func (q *jobQueue) compare(ctx context.Context, c apiClient) (resourceState, err
 // createQueue also replaces a deleted subscription. The topic may then have other settings, which a creation would refuse.
 func (q *jobQueue) createQueue(ctx context.Context, c apiClient) error {
 	if _, err := c.GetTopic(ctx, q.name); queue.Is(err, queue.KindNotFound) {
-		return errorOf(c.CreateJobQueue(ctx, q.name, q.config()))
+		created, err := c.CreateJobQueue(ctx, q.name, q.config())
+		if err != nil || created.Difference == "" {
+			return err
+		}
+		return q.configure(ctx, c) // an application has created it meanwhile
 	} else if err != nil {
 		return err
 	}

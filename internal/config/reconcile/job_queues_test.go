@@ -3,6 +3,7 @@ package reconcile
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 
@@ -100,6 +101,38 @@ func TestRemovedSettingsOfAJobQueue(t *testing.T) {
 			f.must(f.apply("job-queues: {videos: {" + c.before + "}}"))
 			f.reload("job-queues: {"+c.after+"}", c.want)
 			f.wantTopics(videosTopics)
+		})
+	}
+}
+
+func TestCodeDoesNotChangeADeclaredJobQueue(t *testing.T) {
+	for file, want := range map[string]string{
+		"job-queues: {videos: {max-deliveries: 2}}":                              "max_delay max_deliveries",
+		"job-queues: {videos: {}}":                                               "max_delay max_deliveries",
+		"topics: {videos: {subscriptions: {workers: {max-deliveries: 2}}}}":      "max_deliveries",
+		"{links: {live: {target: videos}}, topics: {videos: {max-delay: 1h}}}":   "max_delay",
+		"job-queues: {videos: {existing: true, trigger: {function: f}}}":         "",
+		"topics: {videos: {subscriptions: {workers: {trigger: {function: f}}}}}": "",
+	} {
+		t.Run(file, func(t *testing.T) {
+			f := newFleet(t)
+			kept := func() string {
+				q, err := f.server().CreateJobQueue(t.Context(), "videos", wire.JobQueueConfig{
+					Topic: wire.TopicConfig{MaxDelay: new(60.0)}, Subscription: wire.SubscriptionConfig{MaxDeliveries: new(3)},
+				})
+				f.must(err)
+				names := slices.DeleteFunc([]string{"max_delay", "max_deliveries"}, func(name string) bool { return !strings.Contains(q.Difference, name+":") })
+				return strings.Join(names, " ")
+			}
+			f.must(errorOf(f.server().CreateJobQueue(t.Context(), "videos", wire.JobQueueConfig{})))
+			f.must(f.apply(file))
+			if got := kept(); got != want {
+				t.Errorf("the queue keeps %q, want %q", got, want)
+			}
+			f.must(f.apply("topics: {}"))
+			if got := kept(); got != "" {
+				t.Errorf("without its entry, the queue keeps %q", got)
+			}
 		})
 	}
 }

@@ -130,7 +130,7 @@ func (d Declarations) record(
 	for _, r := range d {
 		if applied[r.item()] && !r.deleted {
 			entries[r.item()] = r
-			if len(r.settingKeys()) > 0 {
+			if len(r.recordedKeys()) > 0 {
 				items = append(items, r.item())
 			}
 		}
@@ -189,7 +189,7 @@ func (d Declarations) deletes(item Item) bool {
 func (v settingValues) compare(r *resource, recorded ...fingerprints) (declared, gone fingerprints) {
 	declared, gone = fingerprints{}, fingerprints{}
 	if r != nil {
-		for _, key := range r.settingKeys() {
+		for _, key := range r.recordedKeys() {
 			declared[key] = v.fingerprint(key)
 		}
 	}
@@ -201,6 +201,15 @@ func (v settingValues) compare(r *resource, recorded ...fingerprints) (declared,
 		return isDeclared || value != v.fingerprint(key)
 	})
 	return declared, gone
+}
+
+// recordedKeys is settingKeys, and for a job queue also its kind. That key has no value: it gives even an entry without settings
+// the record from which package topics learns that code must not change the queue.
+func (r *resource) recordedKeys() []string {
+	if Kind(r.kind) == JobQueue && !r.existing {
+		return append(r.settingKeys(), r.kind)
+	}
+	return r.settingKeys()
 }
 
 // newServer is a dry run of the file on a server without data. It is built on first use, because most reloads remove nothing.

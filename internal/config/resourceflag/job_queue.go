@@ -14,21 +14,28 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// JobQueue holds the flags of a declared job queue: those of its topic and of its subscription.
+// JobQueue holds the flags of a job queue: those of its topic and of its subscription.
 type JobQueue struct {
 	Topic   Topic
 	Workers Subscription
 }
 
-// Register adds the flags to fs.
-func (f *JobQueue) Register(fs *pflag.FlagSet) {
-	f.Topic.Register(fs, true)
+// Register adds the flags of a creation to fs.
+func (f *JobQueue) Register(fs *pflag.FlagSet) { f.register(fs, true) }
+
+// RegisterUpdate adds the flags of an update to fs.
+func (f *JobQueue) RegisterUpdate(fs *pflag.FlagSet) { f.register(fs, false) }
+
+func (f *JobQueue) register(fs *pflag.FlagSet, create bool) {
+	f.Topic.Register(fs, create)
 	workers := pflag.NewFlagSet(fs.Name(), pflag.ContinueOnError)
 	workers.SortFlags = false
 	f.Workers.Register(workers)
-	f.Workers.RegisterFixed(workers)
+	if create {
+		f.Workers.RegisterFixed(workers)
+	}
 	workers.VisitAll(func(flag *pflag.Flag) {
-		if !isLayout(flag.Name) {
+		if !isLayout(flag.Name) || !create && flag.Name == "dead-letter-topic" {
 			fs.AddFlag(flag)
 		}
 	})

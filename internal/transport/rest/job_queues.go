@@ -19,10 +19,23 @@ func (s *server) createJobQueue(c *requestContext, in *wire.JobQueueConfig) erro
 			return s.authorizeCompanions(c, given, own)
 		},
 	})
+	if e := auditEntryOf(c.w); e != nil && !created && err == nil {
+		e.message = "updated"
+	}
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, statusOf(created), q.Export(c.topic, c.visible()))
+	return s.writeJobQueue(c, statusOf(created), q)
+}
+
+// writeJobQueue responds with a queue that was compared with the request. Under IAM only an attempt shows whether the caller may update it.
+func (s *server) writeJobQueue(c *requestContext, status int, q topics.JobQueue) error {
+	out := q.Export(c.topic, c.visible())
+	out.Difference, out.NeedsUpdate = q.Difference(c.topic), q.NeedsUpdate() && c.token().has(c.topic, RightAdmin)
+	if !out.NeedsUpdate {
+		AddWarning(c.w, out.Difference)
+	}
+	return s.writeJSON(c.w, status, out)
 }
 
 // authorizeCompanions is authorizeBody and authorizeResultTopics for a job queue. The host need not allow the queue's own topics,
@@ -52,7 +65,7 @@ func (s *server) openJobQueue(c *requestContext, in *wire.JobQueueConfig) error 
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, q.Export(c.topic, c.visible()))
+	return s.writeJobQueue(c, http.StatusOK, q)
 }
 
 func (s *server) getJobQueue(c *requestContext) error {

@@ -55,6 +55,45 @@ func TestJobQueueIsCreatedOpenedAndCounted(t *testing.T) {
 	a.wantJobQueue(t, wire.JobQueueOpen, 4, 0, 2, 1, wire.Totals{Succeeded: 1})
 }
 
+func TestOnlyAnAdminChangesASettingOfAJobQueue(t *testing.T) {
+	a := newAPI(t, func(d *rest.Deps) {
+		d.Tokens = []rest.Token{
+			{Name: "admin", Secret: "admin", Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"videos"}},
+			{Name: "worker", Secret: "worker", Rights: []rest.Right{rest.RightConsume}},
+		}
+	})
+	const difference = "job queue videos keeps max_deliveries: 5, not 3 (changing it needs the right admin); " +
+		"to change that now, use: spillway job-queue update videos"
+	a.ok(t, nil, "PUT", videosQueue, `{}`, "Authorization", "Bearer admin")
+	for _, step := range []struct {
+		token, method, path, difference, warning string
+		needsUpdate                              bool
+	}{
+		{"worker", "POST", videosQueue + "/open", difference, difference, false},
+		{"admin", "POST", videosQueue + "/open", difference, "", true},
+		{"admin", "PUT", videosQueue, "", "", false},
+		{"worker", "POST", videosQueue + "/open", "", "", false},
+	} {
+		var got wire.JobQueue
+		response := a.ok(t, &got, step.method, step.path, `{"subscription":{"max_deliveries":3}}`, "Authorization", "Bearer "+step.token)
+		if warning := response.Header.Get(wire.HeaderWarning); got.Difference != step.difference || got.NeedsUpdate != step.needsUpdate || warning != step.warning {
+			t.Errorf("%+v: got %+v with the warning %q", step, got, warning)
+		}
+	}
+}
+
+func TestChangedSettingOfAJobQueueIsLogged(t *testing.T) {
+	a := newLoggedAPI(newAPI(t).Process)
+	a.do("PUT", videosQueue, `{"subscription":{"max_in_flight_per_key":2}}`)
+	const changed = `{"subscription":{"max_in_flight_per_key":3}}`
+	_, logged := a.do("PUT", videosQueue, changed)
+	wantLogged(t, logged, "msg=updated topic=videos token=oncall", "old.subscription[workers].max_in_flight_per_key=2",
+		"new.subscription[workers].max_in_flight_per_key=3")
+	if _, logged := a.do("PUT", videosQueue, changed); logged != "" {
+		t.Errorf("a repetition has logged %s", logged)
+	}
+}
+
 func TestServerReportsABackfillWhileItIsSent(t *testing.T) {
 	a := newAPI(t)
 	a.ok(t, nil, "PUT", videosQueue, `{"backfill":{"jobs":3,"checksum":"c"}}`)

@@ -39,6 +39,10 @@ type JobQueue struct {
 	Backfill  bool   `json:"backfill,omitempty"`
 	RetryOf   string `json:"retry_of,omitempty"`
 	CreatedAt Time   `json:"created_at"`
+	// Difference describes the settings of the request that are not in force. It is also in HeaderWarning, unless NeedsUpdate is set.
+	Difference string `json:"difference,omitempty"`
+	// NeedsUpdate asks the caller of POST job-queue/open to send the same settings to PUT job-queue, which IAM may refuse.
+	NeedsUpdate bool `json:"needs_update,omitempty"`
 }
 
 // JobQueueStatus is the response to GET job-queue. The counts from NotSent to the totals add up to Jobs, unless the

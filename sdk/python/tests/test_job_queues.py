@@ -56,8 +56,8 @@ class Submitting(JobQueueSupport):
         await self.open(max_in_flight_per_key=2)
         with self.assertRaisesRegex(ConflictError, "not_job_queue"):
             await self.admin.job_queue(self.plain_topic)
-        with self.assertRaisesRegex(ConflictError, "max_in_flight_per_key"):
-            await self.admin.job_queue(self.topic, max_in_flight_per_key=3)
+        with self.assertRaisesRegex(ConflictError, "default_ttl.*spillway job-queue update"):
+            await self.admin.job_queue(self.topic, default_ttl=60)
         with self.assertRaisesRegex(TypeError, "no setting 'retries'"):
             await self.admin.job_queue(self.topic, retries=3)
         self.proxy.intercept = lambda action, _: api_failure(403, "forbidden") if action == "job-queue" else None

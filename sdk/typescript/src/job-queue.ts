@@ -1,5 +1,5 @@
 // Opening a job queue, submitting jobs to it, and working on them.
-import { Client, route } from "./client.js";
+import { Client, connection, route } from "./client.js";
 import { Consumer } from "./consumer.js";
 import type { ConsumerOptions } from "./consumer-options.js";
 import { AuthError, SpillwayError, toError, unexpectedResponse } from "./errors.js";
@@ -18,8 +18,9 @@ export type JobQueueSettings = TopicConfig & SubscriptionConfig;
 declare module "./client.js" {
   interface Client {
     /**
-     * Opens a job queue, or creates it if it does not exist, which needs the admin right. It never changes a queue: a ConflictError says
-     * that a given setting differs, or that the topic is no job queue. `T` is the type of the jobs' JSON, and `R` that of their results.
+     * Opens a job queue, or creates it if it does not exist, which needs the admin right. With that right, a limit, rate or retry setting
+     * that has changed is applied. If the queue keeps another value, `on_warning` is told. A ConflictError says that a change could drop or
+     * reorder jobs, or that the topic is no job queue. `T` is the type of the jobs' JSON, and `R` that of their results.
      */
     jobQueue<T = unknown, R = unknown>(name: string, settings?: JobQueueSettings): Promise<JobQueue<T, R>>;
   }
@@ -59,15 +60,19 @@ function splitSettings(settings: JobQueueSettings): Json {
 
 async function openOrCreate(client: Client, name: string, config: Json): Promise<JobQueueNames> {
   const path = `${route(name)}/job-queue`;
+  let opened: (JobQueueNames & { needs_update?: boolean; difference?: string }) | undefined;
   try {
-    return await client.call("POST", `${path}/open`, config);
+    opened = await client.call("POST", `${path}/open`, config);
   } catch (error) {
     if (!(error instanceof SpillwayError && error.code === "topic_not_found")) throw error;
   }
+  if (opened && !opened.needs_update) return opened;
   try {
     return await client.call("PUT", path, config);
   } catch (cause) {
     if (!(cause instanceof AuthError)) throw cause;
+    if (opened?.difference) client[connection].warn(opened.difference);
+    if (opened) return opened;
     const message = `the job queue ${name} does not exist, and this client may not create it: an administrator must create or declare it`;
     throw Object.assign(toError({ code: "forbidden", message }), { cause });
   }

@@ -52,10 +52,10 @@ test("a job is submitted, shows its progress, and has its handler's return value
   assert.deepEqual([await job.cancel(), (await queue.status()).succeeded, problems], [{ cancelled: false, state: "succeeded" }, 1, []]);
 });
 
-test("opening changes nothing, and refuses what differs", LIMIT, async (t) => {
+test("opening refuses what could drop or reorder jobs", LIMIT, async (t) => {
   const { client, queue } = await setUpQueue(t, { max_in_flight_per_key: 2, dedup_window: 60 });
   await client.jobQueue(queue.name, { max_in_flight_per_key: 2 });
-  await assert.rejects(client.jobQueue(queue.name, { max_in_flight_per_key: 3 }), ConflictError);
+  await assert.rejects(client.jobQueue(queue.name, { ordering: "key" }), ConflictError);
   await assert.rejects(client.jobQueue(queue.name, { dedup_window: 61 }), ConflictError);
   await assert.rejects(client.jobQueue(queue.name, { misspelled: 1 } as object), { code: "invalid_argument" });
   await assert.rejects(client.jobQueue((await setUp()).topic), { code: "not_job_queue" });

@@ -21,7 +21,7 @@ type scenario struct {
 
 func scenarios() []scenario {
 	return slices.Concat(deliveryScenarios(), retryScenarios(), producerScenarios(), claimScenarios(), hungHandlerScenarios(),
-		pollingScenarios(), outageScenarios(), healthScenarios(), stopScenarios(), endpointScenarios(), ownerScenarios())
+		pollingScenarios(), outageScenarios(), healthScenarios(), stopScenarios(), endpointScenarios(), ownerScenarios(), settingScenarios())
 }
 
 // TestScenarios runs every scenario with every SDK, and then the tests that need the same builds.

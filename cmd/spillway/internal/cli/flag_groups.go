@@ -105,6 +105,17 @@ func flagGroups() map[string][]flagGroup {
 			scaling,
 			{title: monitoring.title, flags: slices.Concat(monitoring.flags, []string{"attribute"})},
 		},
+		"spillway job-queue update": {
+			retries,
+			limits,
+			{title: topics.GroupResults, flags: []string{"result-lookup"}},
+			messages,
+			retention,
+			compaction,
+			settings(topics.GroupScaling),
+			{title: monitoring.title, flags: slices.Concat(monitoring.flags, []string{"attribute", "remove-attribute"})},
+			{title: "Safeguards", flags: []string{"dry-run", "yes"}},
+		},
 		"spillway topic update": {
 			retention,
 			messages,

@@ -13,6 +13,7 @@ const (
 	expiredDelayedTag    AdvisoryTag = 5
 	pendingRetentionTag  AdvisoryTag = 6
 	queueWideDedupTag    AdvisoryTag = 7
+	settingHistoryTag    AdvisoryTag = 8
 )
 
 // The entries of a Subscription.

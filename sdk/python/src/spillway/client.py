@@ -18,8 +18,9 @@ class Client(api_calls.Client):
     def job_queue(self, name: str, **settings: Unpack[JobQueueSettings]) -> JobQueue:
         """Opens a job queue, or creates it if it does not exist, which needs the right `admin`.
 
-        The settings are those of a topic and of a subscription. It changes nothing that exists, and raises
-        ConflictError if the queue differs in a given setting, or if a topic of that name is no job queue.
+        The settings are those of a topic and of a subscription. With that right, a limit, rate or retry setting that
+        has changed is applied to an existing queue. If the queue keeps another value, `on_warning` is told. It raises
+        ConflictError for a change that could drop or reorder jobs, or if a topic of that name is no job queue.
         """
         return JobQueue(self, run_blocking(open_job_queue(self, name, dict(settings))))
 

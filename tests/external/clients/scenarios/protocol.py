@@ -45,6 +45,10 @@ def client_options() -> dict[str, Any]:
     return options
 
 
+def queue_settings(limit: str, ordering: str) -> dict[str, Any]:
+    return {"max_in_flight_per_key": int(limit), "ordering": ordering}
+
+
 def upload_options() -> dict[str, Any]:
     """Returns the options for sending one file."""
     printed = 0

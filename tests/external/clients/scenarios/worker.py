@@ -118,6 +118,8 @@ def main() -> None:
             produce(client)
         elif command == "consume":
             consume(client, lambda message: report(message, message.body))
+        elif command == "open":
+            client.job_queue("videos", **protocol.queue_settings(*arguments))
         elif command == "upload":
             upload(client)
         elif command == "download":

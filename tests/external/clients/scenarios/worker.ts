@@ -201,6 +201,8 @@ try {
     await consume(block);
   } else if (command === "await-cancellation") {
     await consume(awaitCancellation);
+  } else if (command === "open") {
+    await client.jobQueue("videos", { max_in_flight_per_key: Number(operands[0]), ordering: operands[1] === "key" ? "key" : "none" });
   } else if (command === "upload") {
     await upload(operands);
   } else if (command === "download") {

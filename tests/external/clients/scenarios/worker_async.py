@@ -125,6 +125,8 @@ async def main() -> None:
             await produce(client)
         elif command == "consume":
             await consume(client, report_body)
+        elif command == "open":
+            await client.job_queue("videos", **protocol.queue_settings(*arguments))
         elif command == "upload":
             await upload(client)
         elif command == "download":

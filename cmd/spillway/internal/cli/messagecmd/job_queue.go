@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
@@ -29,8 +30,8 @@ func JobQueueCommand(env *app.Env) *cobra.Command {
 	c.Long = c.Short + `.
 
 A job queue NAME is the topic NAME with the subscription "workers", and the topics NAME.results, NAME.dead and NAME.done.
-The commands for topics and subscriptions change or pause these. "spillway job" submits, follows and cancels jobs.`
-	c.AddCommand(jobQueueCreate(env), jobQueueList(env), jobQueueShow(env), jobQueueWork(env), jobQueueDelete(env))
+The commands for topics and subscriptions work on these too. "spillway job" submits, follows and cancels jobs.`
+	c.AddCommand(jobQueueCreate(env), jobQueueUpdate(env), jobQueueList(env), jobQueueShow(env), jobQueueWork(env), jobQueueDelete(env))
 	return c
 }
 
@@ -52,10 +53,18 @@ func jobQueueCreate(env *app.Env) *cobra.Command {
 	c.Long = c.Short + `.
 
 By default a job has 5 attempts, keys share the workers fairly, and a result is kept for 7 days. The body of a job is freed when the
-job has ended and is an hour old. An existing queue is not changed: the exit code is 4 if it differs from a flag.`
+job has ended and is an hour old.
+
+Like an application, this command gives an existing queue the limits, rates and retries that have changed since they were last named,
+and warns if the queue keeps another value. The exit code is 4 if another flag differs. "spillway job-queue update" always applies its flags.`
 	c.Example = "  spillway job-queue create videos --max-in-flight-per-key 2 --max-deliveries 3"
-	fs := c.Flags()
-	f.Register(fs)
+	f.Register(c.Flags())
+	describeJobQueueFlags(c.Flags())
+	return c
+}
+
+// describeJobQueueFlags rewords the help of the flags whose meaning or default is a job queue's own.
+func describeJobQueueFlags(fs *pflag.FlagSet) {
 	for name, usage := range map[string]string{
 		"max-deliveries": "attempts after which a job has failed (default 5)",
 		"backoff":        "`delays` after the first, second, ... failed attempt; the last one repeats (default 1s,5s,30s,1m)",
@@ -66,9 +75,10 @@ job has ended and is an hour old. An existing queue is not changed: the exit cod
 		"max-delay":      "longest delay of a job (default 366d)",
 		"dedup-window":   "how long a deduplication ID is remembered (default 24h)",
 	} {
-		fs.Lookup(name).Usage = usage
+		if flag := fs.Lookup(name); flag != nil {
+			flag.Usage = usage
+		}
 	}
-	return c
 }
 
 func jobQueueShow(env *app.Env) *cobra.Command {

@@ -107,8 +107,8 @@ func truncationLoss(ctx context.Context, s *app.Connection, topic string, before
 	return app.Loss{Messages: e.Stored, Effect: effect}, nil
 }
 
-// updateLoss counts the stored messages that a stricter retention or compaction would drop.
-func updateLoss(ctx context.Context, s *app.Connection, topic string, patch client.TopicPatch) (app.Loss, error) {
+// UpdateLoss counts the stored messages that a stricter retention or compaction would drop.
+func UpdateLoss(ctx context.Context, s *app.Connection, topic string, patch client.TopicPatch) (app.Loss, error) {
 	e, err := s.Client.DryRunTopic(ctx, topic, client.TopicChange{Update: &patch})
 	if err != nil {
 		return app.Loss{}, err

@@ -66,14 +66,7 @@ func topicUpdate(env *app.Env) *cobra.Command {
 					return exit.Usagef("--%s: %q is not a time as printed by spillway topic show", app.IfModifiedAt, modified)
 				}
 			}
-			if r := patch.Retention; r != nil && (r.Age != nil || r.Bytes != nil) {
-				return updateRetention(ctx, env, s, args[0], patch)
-			}
-			t, err := s.Client.UpdateTopic(ctx, args[0], patch)
-			if err != nil {
-				return err
-			}
-			return printTopic(s, t)
+			return UpdateTopic(ctx, env, s, args[0], patch, func(t *client.Topic) error { return printTopic(s, t) })
 		})
 	f.Register(c.Flags(), false)
 	c.Flags().StringVar(&modified, app.IfModifiedAt, "", "update only if the topic was last modified at this `time`, as printed by topic show")
@@ -82,8 +75,20 @@ func topicUpdate(env *app.Env) *cobra.Command {
 		if err != nil {
 			return app.Loss{}, err
 		}
-		return updateLoss(ctx, s, args[0], patch)
+		return UpdateLoss(ctx, s, args[0], patch)
 	})
+}
+
+// UpdateTopic applies a patch, and calls report with the changed topic. It then warns of what a new retention does to the subscriptions.
+func UpdateTopic(ctx context.Context, env *app.Env, s *app.Connection, topic string, patch client.TopicPatch, report func(*client.Topic) error) error {
+	if r := patch.Retention; r != nil && (r.Age != nil || r.Bytes != nil) {
+		return updateRetention(ctx, env, s, topic, patch, report)
+	}
+	t, err := s.Client.UpdateTopic(ctx, topic, patch)
+	if err != nil {
+		return err
+	}
+	return report(t)
 }
 
 // TopicListCommand returns `spillway topic list`.

@@ -83,13 +83,13 @@ func retentionBefore(ctx context.Context, s *app.Connection, topic string, patch
 
 // updateRetention applies a patch that sets the retention age or size, and reports which subscriptions lose or have
 // lost messages. A failure to determine that is only a warning, because it must not prevent raising the retention.
-func updateRetention(ctx context.Context, env *app.Env, s *app.Connection, topic string, patch client.TopicPatch) error {
+func updateRetention(ctx context.Context, env *app.Env, s *app.Connection, topic string, patch client.TopicPatch, report func(*client.Topic) error) error {
 	oldAge, effect, checkErr := retentionBefore(ctx, s, topic, &patch)
 	t, err := s.Client.UpdateTopic(ctx, topic, patch)
 	if err != nil {
 		return err
 	}
-	if err := printTopic(s, t); err != nil {
+	if err := report(t); err != nil {
 		return err
 	}
 	if checkErr == nil {

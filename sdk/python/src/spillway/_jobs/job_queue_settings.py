@@ -12,13 +12,21 @@ class JobQueueSettings(TopicConfig, SubscriptionConfig):
 
 
 async def open_job_queue(client: BaseClient, name: str, settings: Json) -> Json:
-    """Opens a queue, which any of its users may do, and creates it only if it does not exist."""
+    """Opens a queue, which any of its users may do. Creates it if it is missing, and updates it if the server asks."""
     path, config = f"{route(name)}/job-queue", split_settings(settings)
     try:
-        return await client._call("POST", f"{path}/open", config)
+        opened = await client._call("POST", f"{path}/open", config)
     except NotFoundError as error:
         if error.code != "topic_not_found":
             raise
+    else:
+        if opened.get("needs_update"):
+            try:
+                return await client._call("PUT", path, config)
+            except AuthError:
+                if difference := opened.get("difference"):
+                    client._warn(difference)
+        return opened
     try:
         return await client._call("PUT", path, config)
     except AuthError as error:

@@ -68,6 +68,8 @@ func run(ctx context.Context, command, endpoint string, args []string) error {
 		return produce(ctx, c, s)
 	case "consume":
 		return consume(ctx, c, s, func(ctx context.Context, m *client.Received) error { return report(ctx, args[0], m, m.Body) })
+	case "open":
+		return openQueue(ctx, c, args[0], args[1])
 	case "upload":
 		return upload(ctx, c, s, args)
 	case "download":
@@ -84,6 +86,15 @@ func run(ctx context.Context, command, endpoint string, args []string) error {
 		}
 		return consume(ctx, c, s, func(ctx context.Context, m *client.Received) error { return reportDigest(ctx, args[0], m) })
 	}
+}
+
+func openQueue(ctx context.Context, c *client.Client, limit, ordering string) error {
+	n, err := strconv.Atoi(limit)
+	if err != nil {
+		return err
+	}
+	_, err = c.JobQueue(ctx, "videos", client.JobQueueConfig{Subscription: client.SubscriptionConfig{MaxInFlightPerKey: &n, Ordering: &ordering}})
+	return err
 }
 
 func produce(ctx context.Context, c *client.Client, s settings) error {

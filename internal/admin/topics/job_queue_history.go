@@ -1,0 +1,148 @@
+package topics
+
+import (
+	"context"
+	"hash/crc32"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file keeps the history that tells new code from old code and from an operator's change (docs/internals/job-queues.md#settings-in-code).
+
+// keepReplacedOut is how long code cannot bring back a value that was replaced. It outlasts a rolling deployment.
+const keepReplacedOut = 24 * time.Hour
+
+// settingHistory is a record.Topic.SettingHistory. A setting without an entry for its last named value counts as named with its current one.
+type settingHistory []record.PastSetting
+
+// jobsSettings and workersSettings return the rows that have a history, with the values of c and the fields of named.
+func jobsSettings(c *Config, named wire.TopicPatch) []Setting { return TopicSettings(c, &named) }
+
+func workersSettings(c *SubscriptionConfig, named wire.SubscriptionConfig) []Setting {
+	return slices.DeleteFunc(SubscriptionSettings(c, &named), func(s Setting) bool {
+		return s.AlwaysCompared || slices.ContainsFunc(Companions(), func(c Companion) bool { return c.Role.Setting() == s.Name })
+	})
+}
+
+// fingerprint identifies the stored value.
+func (s Setting) fingerprint() record.SettingValue {
+	value, burst := s.comparedValue(), 0
+	if f, ok := s.Field.(Field[record.RateLimit, wire.RateLimit]); ok {
+		value, burst = rateLimit(&record.RateLimit{Deliveries: f.stored.Deliveries, Period: f.stored.Period}, nil).StoredJSON(), f.stored.Burst
+	}
+	return record.SettingValue{Setting: crc32.ChecksumIEEE([]byte(s.Name)), Value: crc32.ChecksumIEEE([]byte(value)), Burst: uint32(burst)}
+}
+
+// accepts reports whether v satisfies the request in s. A rate limit without a burst accepts any.
+func (s Setting) accepts(v record.SettingValue) bool {
+	want := s.fingerprint()
+	requested, _ := s.Field.Value()
+	if limit, ok := requested.(wire.RateLimit); ok && limit.Burst == 0 {
+		want.Burst = v.Burst
+	}
+	return want == v
+}
+
+// indexOfNamed returns the index of the entry for the last named value of v's setting, or -1.
+func (h settingHistory) indexOfNamed(v record.SettingValue) int {
+	return slices.IndexFunc(h, func(p record.PastSetting) bool { return p.Setting == v.Setting && p.Replaced == 0 })
+}
+
+// lastNamed returns the value that code has last named for a setting, given its current one.
+func (h settingHistory) lastNamed(current record.SettingValue) record.SettingValue {
+	if i := h.indexOfNamed(current); i >= 0 {
+		return h[i].SettingValue
+	}
+	return current
+}
+
+// lastReplaced returns when a matching value was last replaced, or 0.
+func (h settingHistory) lastReplaced(matches func(record.SettingValue) bool) (at queue.Millis) {
+	for _, p := range h {
+		if matches(p.SettingValue) {
+			at = max(at, p.Replaced)
+		}
+	}
+	return at
+}
+
+// replace notes that v has just been replaced.
+func (h *settingHistory) replace(v record.SettingValue, now queue.Millis) {
+	*h = slices.DeleteFunc(*h, func(p record.PastSetting) bool {
+		return p.Replaced != 0 && (p.SettingValue == v || now.Sub(p.Replaced) >= keepReplacedOut)
+	})
+	*h = append(*h, record.PastSetting{SettingValue: v, Replaced: now})
+}
+
+// setNamed notes the last named value of a setting that now has the value current.
+func (h *settingHistory) setNamed(named, current record.SettingValue) {
+	if i := h.indexOfNamed(current); i >= 0 {
+		*h = slices.Delete(*h, i, i+1)
+	}
+	if named != current {
+		*h = append(*h, record.PastSetting{SettingValue: named})
+	}
+}
+
+// noteSettings updates the history in a job queue's topic for a change of the tables jobsSettings or workersSettings. named has the
+// settings that the change takes from code. It returns errSettingsChanged if their verdicts no longer hold.
+func noteSettings(topic *record.Topic, before, after []Setting, named []namedSetting, now queue.Millis) error {
+	h := settingHistory(topic.SettingHistory())
+	for i := range before {
+		old, next := before[i].fingerprint(), after[i].fingerprint()
+		last := h.lastNamed(old)
+		n := slices.IndexFunc(named, func(n namedSetting) bool { return n.want.Name == before[i].Name })
+		switch {
+		case n < 0 && old == next:
+			continue
+		case n < 0:
+		case h.judge(before[i], named[n].want, now).verdict != named[n].verdict:
+			return errSettingsChanged
+		default:
+			h.replace(last, now)
+			last = next
+		}
+		if old != next {
+			h.replace(old, now)
+		}
+		h.setNamed(last, next)
+	}
+	for len(h) > record.MaxPastSettings {
+		oldest := max(0, slices.IndexFunc(h, func(p record.PastSetting) bool { return p.Replaced != 0 }))
+		h = slices.Delete(h, oldest, oldest+1)
+	}
+	topic.SetSettingHistory(h)
+	return nil
+}
+
+// noteJobsSettings is noteSettings for a change of any topic.
+func noteJobsSettings(old, next *record.Topic, named []namedSetting, now queue.Millis) error {
+	if catalog.JobQueueMarkOf(old).Part != catalog.PartJobs {
+		return nil
+	}
+	return noteSettings(next, jobsSettings(&old.Config, wire.TopicPatch{}), jobsSettings(&next.Config, wire.TopicPatch{}), named, now)
+}
+
+// noteWorkersSettings is noteSettings for a change of any subscription. It returns the ops to add to that transaction.
+func (s *Service) noteWorkersSettings(ctx context.Context, m *catalog.Map, old, next *record.Subscription, named []namedSetting) ([]meta.Op, error) {
+	if old.Name != wire.JobQueueSubscription || catalog.JobQueueMarkOf(m.Topic).Part != catalog.PartJobs {
+		return nil, nil
+	}
+	before, after := workersSettings(&old.SubscriptionConfig, wire.SubscriptionConfig{}), workersSettings(&next.SubscriptionConfig, wire.SubscriptionConfig{})
+	if len(named) == 0 && slices.EqualFunc(before, after, func(a, b Setting) bool { return a.fingerprint() == b.fingerprint() }) {
+		return nil, nil
+	}
+	stored, version, err := meta.Fetch[*record.Topic](ctx, s.meta, record.TopicKey(m.ID()))
+	if err != nil {
+		return nil, err
+	}
+	topic := *stored // Modified stays, because no setting of the topic changes
+	err = noteSettings(&topic, before, after, named, s.clock.Millis())
+	return []meta.Op{s.putAt(&topic, version)}, err
+}
