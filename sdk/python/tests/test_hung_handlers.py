@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -9,8 +10,8 @@ from unittest.mock import patch
 
 from trigger_support import Handle, TriggerSupport, batch_event
 
-from spillway import AsyncPriorityConsumer, Message, PriorityConsumer, Source
-from support import Awaited, both_flavors
+from spillway import AsyncConsumer, AsyncPriorityConsumer, Message, PriorityConsumer, Source
+from support import Awaited, Flavor, both_flavors
 
 
 class HungHandlers(TriggerSupport):
@@ -145,3 +146,33 @@ class HungHandlers(TriggerSupport):
 
 
 ThreadedHungHandlers, AsyncHungHandlers = both_flavors(HungHandlers)
+
+
+class AsyncHandlerWithThread(TriggerSupport, Flavor):
+    threaded = False
+
+    async def test_thread_of_a_cancelled_async_handler_keeps_its_claim(self) -> None:
+        await self.subscribe(max_deliveries=1, visibility_timeout=600)
+        await self.send("hang")
+        skip, started, may_return = self.inject_clock(), threading.Event(), threading.Event()
+
+        async def handle(_: Message) -> None:
+            await asyncio.to_thread(lambda: (started.set(), may_return.wait()))
+
+        consumer = AsyncConsumer(self.admin, self.topic, "s", handle, timeout=10, wait=0.05)
+        with self.assertLogs("spillway"):
+            running = asyncio.create_task(consumer.run())
+            try:
+                await self.until(started.is_set)
+                skip(11)
+                async with asyncio.timeout(60):
+                    while "handler_overdue" not in str(await self.admin.get_subscription(self.topic, "s")):
+                        skip(1)
+                        await asyncio.sleep(0.02)
+                may_return.set()
+                letter = await self.dead_letter()
+            finally:
+                may_return.set()
+                consumer.stop()
+                await running
+        self.assertIn("TimeoutError", letter.headers["spillway-dead-letter-reason"])

@@ -1,4 +1,4 @@
-"""Run by `make test SUITE=clients`. Every request goes to a local proxy that verifies signatures with the AWS SDK for Go."""
+"""Every request goes to a local proxy that verifies signatures with the AWS SDK for Go."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""Run by `make test SUITE=clients`, against a server behind a proxy that injects the fault named in the X-Fault header."""
+"""These run against a server behind a proxy that injects the fault named in the X-Fault header."""
 
 import asyncio
 import json

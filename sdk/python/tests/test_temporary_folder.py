@@ -81,6 +81,13 @@ class Workers(JobQueueSupport):
         self.assertRegex(str(error), f"{missing} is unusable .No such file or directory.*TMPDIR")
         self.assertIsInstance(error.__cause__, FileNotFoundError)
 
+    async def test_missing_tmpdir_is_not_replaced_by_another_folder(self) -> None:
+        missing = self.remove_folder()
+        self.enterContext(patch("tempfile.tempdir", None))
+        self.enterContext(patch.dict("os.environ", TMPDIR=missing))
+        error = await self.assert_ends(lambda _: self.fail("no handler may run"), bytes(9 * MIB))
+        self.assertEqual(error.folder, missing)
+
     async def test_wrapped_error_ends_the_worker(self) -> None:
         async def handle(message: Message) -> None:
             try:

@@ -43,6 +43,11 @@ else:
             hold(file.fileno())
 
 
+def chosen_folder() -> str | None:
+    """If TMPDIR is unusable, `tempfile` by itself would silently choose another folder, such as the current one."""
+    return tempfile.tempdir or os.environ.get("TMPDIR") or None
+
+
 class TemporaryFolders:
     def __init__(self) -> None:
         self._swept_at = -math.inf
@@ -53,8 +58,8 @@ class TemporaryFolders:
         """Returns a private folder, and a function that removes it. It is also removed when `owner` is gone."""
         if time.monotonic() - self._swept_at >= SWEEP_INTERVAL:
             self._swept_at = time.monotonic()
-            sweep(Path(tempfile.gettempdir()))
-        descriptor, name = tempfile.mkstemp(LOCK_SUFFIX, PREFIX)
+            sweep(Path(chosen_folder() or tempfile.gettempdir()))
+        descriptor, name = tempfile.mkstemp(LOCK_SUFFIX, PREFIX, chosen_folder())
         lock, process = Path(name), os.getpid()
         with suppress(OSError):  # if the file system has no locks, a sweep cannot get one either
             hold(descriptor)

@@ -12,6 +12,7 @@ from typing import BinaryIO
 
 from .._runtime import new_lock
 from ..errors import TemporaryFolderError, Verdict
+from .temporary import chosen_folder
 
 COPY_BYTES = 1 << 20
 MIN_ROOM_SHARE = 0.1  # of a file system; with less room, it is full, and the body is not to blame
@@ -66,7 +67,7 @@ def diagnosing(size: int) -> Iterator[Usage]:
 
 
 def diagnose(failure: WriteError, size: int) -> TemporaryFolderError:
-    error, folder = failure.error, tempfile.tempdir or os.environ.get("TMPDIR") or "/tmp"
+    error, folder = failure.error, chosen_folder() or "/tmp"
     verdict: Verdict = "never_fits" if error.errno == errno.EFBIG else "unusable"
     cause = error.strerror or str(error)
     if error.errno == errno.ENOSPC:
@@ -101,8 +102,8 @@ def anonymous_file() -> BinaryIO:
     """Returns a temporary file that even a killed process does not leave behind. On Linux it can get a name later."""
     with suppress(AttributeError, OSError):
         flags: int = getattr(os, "O_TMPFILE")  # noqa: B009 - other systems lack it
-        return open(os.open(tempfile.gettempdir(), flags | os.O_RDWR, 0o600), "r+b")
-    return tempfile.TemporaryFile()
+        return open(os.open(chosen_folder() or tempfile.gettempdir(), flags | os.O_RDWR, 0o600), "r+b")
+    return tempfile.TemporaryFile(dir=chosen_folder())
 
 
 @contextmanager

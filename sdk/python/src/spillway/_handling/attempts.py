@@ -27,6 +27,7 @@ from .outcomes import (
 )
 from .received import OTHER_PROCESS, Message
 from .results import Result, ResultEncoder, result_of
+from .threads import wait_for_threads
 from .troubles import note_broken_pools
 
 Invoke = Callable[[Message], Awaitable[object]]  # calls the middleware and the handler
@@ -65,6 +66,8 @@ async def call_handler(
         note_broken_pools(error)
         if delivery.task and ends_task(delivery.task, error):
             raise
+        if delivery.task:  # the job must keep its claim, slot and file for as long as its work goes on
+            await wait_for_threads(error)
         if message._remote and unwrap(error) is message._remote.outage:
             return DownloadUnavailableError(message._remote.outage)
         return error
