@@ -2,8 +2,10 @@
 
 /** Extends the claims of one consumer from another thread, whenever `beat` has not been called for a while. */
 export interface ClaimKeeper {
-  /** Takes effect at once, without a turn of the event loop. */
+  /** Adds a claim that waits for its handler. It is not extended, but excused, so that its expiry costs no attempt. */
   add(receipt: string): void;
+  /** Takes effect at once, without a turn of the event loop. */
+  start(receipt: string): void;
   remove(receipts: string[]): void;
   /** Shows that the event loop runs. */
   beat(): void;

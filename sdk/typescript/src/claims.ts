@@ -139,6 +139,7 @@ export class Claims {
       const claim = { entry, features, cancellation: new Cancellation(), ttlEndsAt, extendAt, expiresAt, isExcused: false };
       this.#held.add(claim);
       this.watch.add(claim);
+      this.keeper?.add(entry.receipt);
       return claim;
     });
   }

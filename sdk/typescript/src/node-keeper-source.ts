@@ -23,32 +23,52 @@ async function watch(consumer) {
   let pause = duration / 16;
   while (!consumer.isClosed) {
     await new Promise((resolve) => setTimeout(resolve, pause));
-    const blockedFor = Date.now() - new Float64Array(consumer.heartbeat)[0];
-    const isDue = !consumer.isClosed && blockedFor >= duration / 4 && blockedFor < 1000 * consumer.limit;
-    pause = isDue && (await extendAll(consumer)) ? duration / 4 : duration / 16;
+    const beat = new Float64Array(consumer.heartbeat)[0];
+    const blockedFor = Date.now() - beat;
+    pause = duration / 16;
+    if (consumer.isClosed || blockedFor < duration / 4) continue;
+    const started = blockedFor < 1000 * consumer.limit ? receiptsOf(consumer, 1) : [];
+    const waiting = consumer.excusedAfter === beat ? [] : receiptsOf(consumer, 0);
+    const [isKept, isExcused] = await Promise.all([keep(consumer, started), excuse(consumer, waiting)]);
+    if (isExcused) consumer.excusedAfter = beat;
+    if (isKept && isExcused) pause = duration / 4;
+    else consumer.failures++;
   }
 }
 
-// Returns false if another attempt should follow soon. It then goes to the next address.
-async function extendAll(consumer) {
+function receiptsOf(consumer, hasStarted) {
   const table = new Uint8Array(consumer.table);
-  const kept = [];
+  const receipts = [];
   for (let offset = 0; offset < table.length; offset += ${SLOT_BYTES}) {
     const length = Atomics.load(table, offset);
-    if (length > 0) kept.push(String.fromCharCode(...table.subarray(offset + 1, offset + 1 + length)));
+    if (length === 0 || Atomics.load(table, offset + 1) !== hasStarted) continue;
+    receipts.push(String.fromCharCode(...table.subarray(offset + 2, offset + 2 + length)));
   }
+  return receipts;
+}
+
+function keep(consumer, receipts) {
+  return extend(consumer, receipts, { visibility_timeout: consumer.visibilityTimeout }, (report) => consumer.port.postMessage(report));
+}
+
+// An excuse needs a timeout. This is the most that a claim has left, so none is cut short under a handler that is just starting.
+function excuse(consumer, receipts) {
+  return extend(consumer, receipts, { visibility_timeout: Math.max(0.75 * consumer.visibilityTimeout, 1), count_delivery: false });
+}
+
+// Returns false if another attempt should follow soon. It then goes to the next address.
+async function extend(consumer, remaining, fields, onExtended) {
   try {
-    while (kept.length > 0) {
-      const receipts = kept.splice(0, MAX_RECEIPTS);
+    while (remaining.length > 0) {
+      const receipts = remaining.splice(0, MAX_RECEIPTS);
       const sentAt = Date.now();
-      const { results } = await post(consumer, JSON.stringify({ receipts, visibility_timeout: consumer.visibilityTimeout }));
-      consumer.port.postMessage({ receipts: receipts.filter((_, i) => !results[i].error), sentAt });
+      const { results } = await post(consumer, JSON.stringify({ receipts, ...fields }));
+      onExtended?.({ receipts: receipts.filter((_, i) => !results[i].error), sentAt });
       const failure = results.find(({ error }) => error?.retryable);
       if (failure) throw new Error(failure.error.code);
     }
     return true;
   } catch (error) {
-    consumer.failures++;
     consumer.port.postMessage({ failure: error instanceof SyntaxError ? "the response is not from Spillway's API" : String(error) });
     return false;
   }

@@ -47,7 +47,7 @@ function startThread(): Worker {
 class ThreadKeeper implements ClaimKeeper {
   readonly #port: MessagePort;
   readonly #heartbeat = new Float64Array(new SharedArrayBuffer(8));
-  /** Each slot has the length of a receipt, or 0, and then its characters. */
+  /** Each slot has the length of a receipt, or 0, then whether its handler has started, and then its characters. */
   #table = new Uint8Array(new SharedArrayBuffer(0));
   readonly #offsets = new Map<string, number>();
   readonly #freeOffsets: number[] = [];
@@ -63,13 +63,19 @@ class ThreadKeeper implements ClaimKeeper {
   }
 
   add(receipt: string): void {
-    if (receipt.length >= SLOT_BYTES) return;
+    if (receipt.length > SLOT_BYTES - 2) return;
     if (this.#freeOffsets.length === 0) this.#grow();
     const offset = this.#freeOffsets.pop()!;
     const table = this.#table;
-    for (let i = 0; i < receipt.length; i++) table[offset + 1 + i] = receipt.charCodeAt(i);
+    table[offset + 1] = 0;
+    for (let i = 0; i < receipt.length; i++) table[offset + 2 + i] = receipt.charCodeAt(i);
     Atomics.store(table, offset, receipt.length);
     this.#offsets.set(receipt, offset);
+  }
+
+  start(receipt: string): void {
+    const offset = this.#offsets.get(receipt);
+    if (offset !== undefined) Atomics.store(this.#table, offset + 1, 1);
   }
 
   remove(receipts: string[]): void {

@@ -65,7 +65,7 @@ export class Processor<T> {
     if (this.#skipIfExpired(claim)) return "skipped";
     const { entry, cancellation } = claim;
     let message: Message<T> | undefined;
-    this.claims.keeper?.add(entry.receipt);
+    this.claims.keeper?.start(entry.receipt);
     crowding.running++;
     try {
       message = toMessage<T>(this.subscription.originOf(entry), entry, cancellation, { onProgress: this.#progressOf(claim), stop: this.host.stop });

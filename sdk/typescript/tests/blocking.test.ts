@@ -74,12 +74,12 @@ async function setUpBlocking(t: TestContext, bodies: string[], tls?: https.Serve
   return { ...fixture, url, extensions, start, claim };
 }
 
-test("a blocking job and a finished one keep their claims, and a waiting one does not", LIMIT, async (t) => {
+test("a blocking job and a finished one keep their claims, and a waiting one loses its claim but no attempt", LIMIT, async (t) => {
   const { client, topic, url, extensions, start, claim } = await setUpBlocking(t, ["finished", "block", "waiting"]);
   const finish = start(`"${url}", { token: "secret", consumer_name: "blocked" }`);
   await until(() => extensions.length >= OUTLASTING);
   const messages = await claim(0);
-  assert.deepEqual(messages.map(({ body, attempt }) => [body, attempt]), [["waiting", 2]]);
+  assert.deepEqual(messages.map(({ body, attempt }) => [body, attempt]), [["waiting", 1]]);
   await client.call("POST", `/v1/topics/${topic}/subscriptions/s/ack`, { receipts: [messages[0].receipt] });
   const { authorization, "spillway-consumer": name } = extensions[0].request.headers;
   assert.deepEqual([authorization, name, extensions.at(-1)!.receipts.length], ["Bearer secret", "blocked", 2]);
