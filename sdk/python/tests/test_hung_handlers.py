@@ -159,7 +159,7 @@ class AsyncHandlerWithThread(TriggerSupport, Flavor):
         async def handle(_: Message) -> None:
             await asyncio.to_thread(lambda: (started.set(), may_return.wait()))
 
-        consumer = AsyncConsumer(self.admin, self.topic, "s", handle, timeout=10, wait=0.05)
+        consumer = AsyncConsumer(self.client, self.topic, "s", handle, timeout=10, wait=0.05)
         with self.assertLogs("spillway"):
             running = asyncio.create_task(consumer.run())
             try:
