@@ -14,6 +14,7 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/extension"
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/functions/internal/keyhost"
 	"github.com/spillway-mq/spillway/functions/internal/targethost"
 	"github.com/spillway-mq/spillway/internal/aws/event"
 )
@@ -24,6 +25,7 @@ func main() {
 	ext := extension.Register(config.RuntimeAPI, logger)
 	config.Background = ext.Background()
 	config.Targets = targethost.Hooks(config, logger)
+	config.Targets.KeyScope = keyhost.Scope(config, logger)
 	api := host.Must(host.Open(config.WithGrants(), os.Stdout)).API()
 	lambda.Start(ext.Handler(func(ctx context.Context, e invocationEvent) (any, error) {
 		if e.Trigger != nil {

@@ -14,11 +14,13 @@ import (
 	"github.com/aws/aws-lambda-go/lambda"
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/functions/internal/keyhost"
 	"github.com/spillway-mq/spillway/internal/aws/event"
 )
 
 func main() {
 	config := host.Must(host.FromEnvironment("leader", os.Getenv))
+	config.Targets.KeyScope = keyhost.Scope(config, config.Logger(os.Stdout)) // to report suspended subscribers
 	lambda.Start(leader{host.Must(host.Open(config.WithGrants(), os.Stdout)).API()}.handle)
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/extension"
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/functions/internal/keyhost"
 	"github.com/spillway-mq/spillway/functions/internal/sqshost"
 	"github.com/spillway-mq/spillway/functions/internal/targethost"
 )
@@ -19,6 +20,7 @@ func main() {
 	ext := extension.Register(config.RuntimeAPI, logger)
 	config.Background = ext.Background()
 	config.Targets = targethost.Hooks(config, logger) // to validate subscribers; consume delivers to them
+	config.Targets.KeyScope = keyhost.Scope(config, logger)
 	h := host.Must(host.Open(config, os.Stdout))
 	lambda.Start(ext.Handler(sqshost.API(h, config).HTTP))
 }

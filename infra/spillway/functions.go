@@ -124,7 +124,7 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	if f == Produce || servesAllRoutes {
 		env["SPILLWAY_PRODUCER_LINGER"] = jsii.String(s.props.ProducerLinger.String())
 	}
-	if f == SQS {
+	if f == SQS || (f == Consume || f == Leader) && s.props.SQSKeys != "" {
 		env["SPILLWAY_SQS_KEYS"] = jsii.String(s.props.SQSKeys)
 	}
 	if key := s.props.EncryptionKey; key != nil {

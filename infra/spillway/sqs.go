@@ -24,7 +24,8 @@ func (s *Spillway) addSQS() {
 	}
 	awsiam.NewPolicy(s.Construct, jsii.String("SqsKeys"), &awsiam.PolicyProps{
 		Document: policy(allow([]string{"secretsmanager:GetSecretValue"}, &s.props.SQSKeys)),
-		Roles:    &[]awsiam.IRole{s.Functions[SQS].Role()},
+		// Consume suspends the SNS subscriptions of a removed key, and the leader reports them.
+		Roles: &[]awsiam.IRole{s.Functions[SQS].Role(), s.Functions[Consume].Role(), s.Functions[Leader].Role()},
 	})
 	if *s.props.FunctionURLs {
 		s.addSQSFunctionURL()

@@ -9,7 +9,8 @@ import (
 	"github.com/spillway-mq/spillway/infra/spillway"
 )
 
-// TestSQSRoutes: the routes without an authorizer are those of the function sqs, which alone may read the keys.
+// TestSQSRoutes: the routes without an authorizer are those of the function sqs. It may read the keys, and so may the functions
+// that suspend and report SNS subscriptions.
 func TestSQSRoutes(t *testing.T) {
 	const keys = "arn:aws:secretsmanager:us-east-1:000000000000:secret:keys-Ab12Cd"
 	tpl := synth(t, spillway.Props{SQSKeys: keys, JWT: &spillway.JWT{Issuer: "https://issuer.example", Audience: []string{"a"}, Scopes: []string{"s"}}})[0]
@@ -40,7 +41,12 @@ func TestSQSRoutes(t *testing.T) {
 		t.Errorf("open routes: %q", open)
 	}
 	secrets := slices.DeleteFunc(granted(t, tpl), func(right string) bool { return !strings.Contains(right, "secretsmanager") })
-	if !slices.Equal(secrets, []string{line(spillway.SQS, keys, "secretsmanager:GetSecretValue")}) {
+	var readers []string
+	for _, f := range []spillway.Function{spillway.Consume, spillway.Leader, spillway.SQS} {
+		want(t, function(t, tpl, f), map[string]any{"Environment.Variables.SPILLWAY_SQS_KEYS": keys})
+		readers = append(readers, line(f, keys, "secretsmanager:GetSecretValue"))
+	}
+	if !slices.Equal(slices.Sorted(slices.Values(secrets)), readers) {
 		t.Errorf("rights on secrets: %q", secrets)
 	}
 }

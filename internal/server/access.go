@@ -3,6 +3,7 @@ package server
 import (
 	"crypto/rand"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -75,25 +76,16 @@ func (a Access) Validate() error {
 
 func (a Access) hasTokens() bool { return a.Token != "" || len(a.Tokens) > 0 }
 
-// managedScope implements trigger.Hooks.ManagedScope. It depends on no token's name or secret, so a rotation does not change it.
-// A server that anyone may call has revoked nothing.
+// managedScope implements trigger.Hooks.ManagedScope. A server that anyone may call has revoked nothing.
 func (a Access) managedScope() record.Scope {
 	if !a.hasTokens() && len(a.Keys) == 0 {
 		return ""
 	}
-	patterns := []string{string(record.NoTopics)}
-	add := func(t *rest.Token) {
-		if scope := rest.ManagedScope(t); scope != "" { // the operator's tokens cover everything, and keep no other token's trigger running
-			patterns = append(patterns, string(scope))
-		}
-	}
+	tokens := slices.Collect(maps.Values(a.Keys))
 	for i := range a.Tokens {
-		add(&a.Tokens[i])
+		tokens = append(tokens, &a.Tokens[i])
 	}
-	for _, key := range a.Keys {
-		add(key)
-	}
-	return record.NewScope(record.NewScope(patterns).Patterns())
+	return rest.ManagedScope(tokens)
 }
 
 // crossOrigin returns the protection against requests from origins that are not allowed. A server with tokens needs

@@ -117,7 +117,7 @@ func TestRevokedTokensTriggerIsSuspended(t *testing.T) {
 				s.send()
 				wantCalls(t, "after the reload", 5*time.Minute, &calls, 1)
 				s.wantShown(shopSubscription+"/trigger", `"suspended":true`, true)
-				s.wantShown("/v1/overview", "the token that set it was revoked", true)
+				s.wantShown("/v1/overview", "the token or key that set it was revoked", true)
 
 				s.stop()
 				s = startCounting(t, Options{Meta: stores.Meta, Blob: stores.Blob, Config: Config{Access: Access{Tokens: remaining}}}, &calls)

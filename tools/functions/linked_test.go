@@ -38,8 +38,10 @@ func importedBy() map[string]string {
 	add("consume provider sqs", "functions/internal/", "targethost")
 	add("consume provider sqs", "internal/transport/", "target snsfilter snsmsg")
 	add("sqs", "functions/internal/", "sqshost")
-	add("sqs", "internal/transport/", "accessaudit sqsauth")
-	add("provider sqs", "internal/transport/", "awsapi snsapi sqsapi stsapi")
+	add("sqs", "internal/transport/", "accessaudit")
+	add("consume leader sqs", "", "functions/internal/keyhost internal/transport/sqsauth")
+	add("consume leader provider sqs", "internal/transport/", "awsapi")
+	add("provider sqs", "internal/transport/", "snsapi sqsapi stsapi")
 	// The code of the configuration file, which calls the API in-process, first on a copy of the records in memory.
 	add("provider", "", "functions/internal/provider/ internal/config/ internal/server/dryrun pkg/client/")
 	add("provider", "internal/store/", "blob/memblob meta/memmeta meta/overlaymeta")

@@ -19,6 +19,7 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/functions/internal/keyhost"
 	"github.com/spillway-mq/spillway/functions/internal/provider"
 	"github.com/spillway-mq/spillway/functions/internal/targethost"
 	stack "github.com/spillway-mq/spillway/internal/aws/event"
@@ -53,6 +54,9 @@ type account struct {
 	memory string
 	// reported are the messages that metrics count as handled.
 	dispatchers, handled, reported atomic.Int64
+	// secret has the keys of the SQS and SNS APIs, if env names a secret.
+	secret      atomic.Pointer[keySecret]
+	secretReads atomic.Int64
 }
 
 // lifetime is the timeout of the functions, sending how long Lambda takes to accept an event.
@@ -95,11 +99,15 @@ func (a *account) config(function string) host.Config {
 	if function == "consume" || function == "sqs" {
 		c.Targets = targethost.Hooks(c, slog.Default())
 	}
+	c.Targets.KeyScope = keyhost.Scope(c, slog.New(slog.DiscardHandler))
 	return c
 }
 
-// Do is Lambda's API.
+// Do is the API of Lambda and of Secrets Manager.
 func (a *account) Do(r *http.Request) (*http.Response, error) {
+	if r.Header.Get("X-Amz-Target") == "secretsmanager.GetSecretValue" {
+		return a.readSecret(), nil
+	}
 	var e struct {
 		stack.Dispatch
 		stack.DryRun

@@ -5,23 +5,18 @@
 package sqshost
 
 import (
-	"context"
-
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/internal/aws/secret"
+	"github.com/spillway-mq/spillway/functions/internal/keyhost"
 	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
-	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 )
 
 // API returns the SQS and SNS APIs. They accept requests signed with a key from the secret c.SQSKeys.
 func API(h *host.Host, c host.Config) *host.API {
 	sqs := snsapi.ForSystem(h.System, sqsapi.Deps{Account: c.Account, HasKey: c.KMSKey != ""})
 	if c.SQSKeys != "" {
-		keys := &sqsauth.Rotating{Clock: sqs.Clock, Logger: h.Logger, Load: func(ctx context.Context) (string, error) {
-			return secret.Read(ctx, c.AWS, c.SecretsURL, c.SQSKeys)
-		}}
+		keys := keyhost.Keys(c, sqs.Clock, h.Logger)
 		keys.OnLoad = accessaudit.KeyLogger(h.Logger)
 		sqs.Authenticate = keys.Authenticate
 	}

@@ -229,6 +229,7 @@ func suspended(m *catalog.Map, sub *record.Subscription) bool {
 func (s *Service) toTrigger(ctx context.Context, m *catalog.Map, sub *record.Subscription) Trigger {
 	t := sub.Trigger
 	h, _ := s.currentHolds(ctx) // a description must not fail the change that it confirms
+	h = s.addKeys(ctx, h, sub)
 	out := Trigger{
 		Topic: m.Name, Subscription: sub.Name, Config: t.TriggerConfig, HasSecret: t.Secret != "", Paused: h.stop(m, sub),
 		Suspension: h.suspensionOf(m, sub), Created: t.Created, Modified: t.Modified, PendingConfirmation: t.PendingConfirmation(),

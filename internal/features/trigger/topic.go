@@ -71,7 +71,8 @@ type pinnedTopic struct {
 	name    string
 	changes *changeCounter
 	reads   *readCoalescer
-	holds   func(context.Context) (holds, error)
+	// triggers is the source of the holds.
+	triggers *Service
 
 	mu sync.Mutex // guards last and found
 	// last is the newest read, and found the newest map, which outlasts the topic's deletion.
@@ -83,7 +84,7 @@ type pinnedTopic struct {
 func (s *Service) pinTopic(e Event) (_ *pinnedTopic, unpin func()) {
 	changes, unpin := s.Waker.changes.watch(e.TopicID)
 	return &pinnedTopic{
-		Service: s.Catalog, clock: s.Clock, id: e.TopicID, name: e.Topic, changes: changes, reads: newReadCoalescer(), holds: s.currentHolds,
+		Service: s.Catalog, clock: s.Clock, id: e.TopicID, name: e.Topic, changes: changes, reads: newReadCoalescer(), triggers: s,
 	}, unpin
 }
 
@@ -136,7 +137,7 @@ func (p *pinnedTopic) readUnless(ctx context.Context, satisfied func() bool) (*c
 
 // read reads the topic. It must run in p.reads, so that a slow read cannot bring back the map from before a purge.
 func (p *pinnedTopic) read(ctx context.Context) error {
-	held, err := p.holds(ctx)
+	held, err := p.triggers.currentHolds(ctx)
 	if err != nil {
 		return err
 	}
@@ -144,6 +145,9 @@ func (p *pinnedTopic) read(ctx context.Context) error {
 	snapshot.m, err = p.Current(ctx, p.name, p.id, p.lastMap())
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return err
+	}
+	if snapshot.m != nil {
+		snapshot.holds = p.triggers.addKeys(ctx, held, snapshot.m.Triggered()...)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -187,6 +187,9 @@ type Hooks struct {
 	// ManagedScope returns the topics that tokens with a scope can currently manage. The triggers that such tokens have set on other
 	// topics are suspended.
 	ManagedScope func() record.Scope
+	// KeyScope is ManagedScope for a process that has no tokens, and reads its keys from elsewhere. It applies only to SNS
+	// subscriptions, and is called only for those with a scope. Its result must include the keys that existed at since.
+	KeyScope func(ctx context.Context, since queue.Millis) (record.Scope, error)
 	// OnCall is called after each call to a target.
 	OnCall func(Call)
 	// StopGrace is how long calls may continue after Run's context ends. The default is 3 s. Run then allows the same

@@ -170,8 +170,12 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 		p.Action, p.Command = "Its messages wait. The status of the deployment shows how to resume it.", "spillway status"
 	case d.Trigger.Suspension == trigger.SuspendedByRevocation:
 		p.Severity = wire.SeverityError
-		p.Cause = "The trigger is suspended, because the token that set it was revoked, or no longer covers the topic."
+		p.Cause = "The trigger is suspended, because the token or key that set it was revoked, or no longer covers the topic."
 		p.Action = "Check its target. Then add the trigger again, or remove it."
+	case d.Trigger.Suspension == trigger.SuspendedUnverified:
+		p.Severity = wire.SeverityWarning
+		p.Cause = "The subscription's messages wait, because the keys cannot be read, and the one that made it may have been removed."
+		p.Action = "Check that the secret of sqsKeys is valid, and that the functions consume and leader may read it. Their logs have the error."
 	case d.Trigger.Suspension == trigger.SuspendedByRename:
 		p.Severity = wire.SeverityError // it never resumes by itself
 		p.Cause = "The trigger is suspended, because its topic was renamed out of the prefixes of the token that set it."

@@ -197,8 +197,17 @@ func (t *Token) mayReadMessages(topic string) bool { return t.has(topic, readerR
 // unlimited.
 func (t *Token) Scope() record.Scope { return t.scopeOf(TopicRights()...) }
 
-// ManagedScope returns the names on which a token has RightAdmin. It is not a method, which pkg/local would export.
-func ManagedScope(t *Token) record.Scope { return t.scopeOf() }
+// ManagedScope returns the names on which any of the tokens that have a scope has RightAdmin. It depends on no token's name or
+// secret, so a rotation does not change it.
+func ManagedScope(tokens []*Token) record.Scope {
+	patterns := []string{string(record.NoTopics)}
+	for _, t := range tokens {
+		if scope := t.scopeOf(); scope != "" { // the operator's tokens cover everything, and keep no other token's trigger running
+			patterns = append(patterns, string(scope))
+		}
+	}
+	return record.NewScope(record.NewScope(patterns).Patterns())
+}
 
 // scopeOf returns the names for which has reports true. Equal sets of names have equal scopes.
 func (t *Token) scopeOf(oneOf ...Right) record.Scope {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 )
 
 // The codes and statuses are the common errors in the SQS API reference. The texts are those of AWS, including trailing
@@ -16,7 +16,7 @@ import (
 const namespace = "com.amazon.coral.service#"
 
 func sqsError(status int, typ, code, message string) error {
-	return &sqsapi.Error{Status: status, Type: namespace + typ, Code: code, Message: message}
+	return &awsapi.Error{Status: status, Type: namespace + typ, Code: code, Message: message}
 }
 
 func unsigned() error {

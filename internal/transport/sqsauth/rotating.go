@@ -50,6 +50,24 @@ func (k *Rotating) Authenticate(r *http.Request, body []byte) (key *rest.Token, 
 	return key, err
 }
 
+// Since returns the keys for a decision on something that one of them did at the given time. It reloads keys that are older than
+// that, because the key may have been new. The error is Unavailable unless the keys are known.
+func (k *Rotating) Since(ctx context.Context, at time.Time) (Keys, error) {
+	for _, age := range []time.Duration{min(keysTTL, k.Clock().Sub(at)), minReload} {
+		if keys, usable := k.current(ctx, age); usable && keys != nil && k.includes(at) {
+			return keys, nil
+		}
+	}
+	return nil, &queue.Error{Op: "read keys", Kind: queue.KindUnavailable, Message: "the keys cannot be read"}
+}
+
+// includes reports whether the keys were loaded after a time, or in the last attempt, since that time may be of another clock.
+func (k *Rotating) includes(at time.Time) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.loaded.After(at) || k.loaded.Equal(k.attempted)
+}
+
 // current returns the keys, and reloads them unless the last attempt was less than age ago. usable is false if they are
 // older than maxStale.
 func (k *Rotating) current(ctx context.Context, age time.Duration) (_ Keys, usable bool) {
