@@ -3393,7 +3393,7 @@ components:
             `sealed`, `fenced` or `deleted` while the dead-letter topic accepts no messages; `suspended` while one of
             the two topics has a name outside the prefixes of the token that configured dead-lettering. Messages that
             have exhausted their deliveries then stay in `delayed`, and with `ordering: key` they block their keys.
-        result_blocked: { type: string, description: "`full` while the result topic is at its backlog limit, or a value of `dead_letter_blocked` for the result topic. Claims then return nothing." }
+        result_blocked: { type: string, description: "`full` while the result topic is at its backlog limit, or a value of `dead_letter_blocked` for the result topic. Claims then return nothing. `storage_full` while the storage has no room for the result of a running job, which stops no claim." }
         totals: { $ref: "#/components/schemas/Totals" }
         completion: { $ref: "#/components/schemas/Completion" }
         topic_paused: { type: boolean, description: "The topic is paused, so claims return nothing even if the subscription itself is not paused." }
@@ -4289,6 +4289,7 @@ components:
         jobs: { type: integer, format: int64 }
         not_sent: { type: integer, format: int64, description: The jobs of a backfill's list that are not stored yet. }
         waiting: { type: integer, format: int64, description: Includes the jobs that are delayed or wait for a retry. }
+        waiting_more: { type: boolean, description: "The count of delayed jobs has reached its limit, so `waiting` and `jobs` are lower bounds." }
         running: { type: integer, format: int64 }
         succeeded: { type: integer, format: int64 }
         dead_lettered: { type: integer, format: int64 }
@@ -4611,6 +4612,7 @@ components:
         oldest_age: { type: number, format: double, description: "Age of the oldest unacknowledged message, in seconds." }
         stored: { type: integer, format: int64, description: Messages that the topic keeps. }
         topic_delayed: { type: integer, format: int64, description: Messages of the topic that are not visible yet. }
+        topic_delayed_more: { type: boolean, description: "That count has reached its limit, so there may be more." }
         dead_letter_topic: { $ref: "#/components/schemas/Name" }
         dead_letters: { type: integer, format: int64, description: "The subscription's unfinished messages in the dead-letter topic. Absent if that topic has not been checked, or if the caller may not see it." }
         dead_letters_is_upper_bound: { type: boolean, description: There were too many to check the source of each. }

@@ -126,8 +126,18 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, Timers: timers, Leases: leases, Logger: o.Logger,
 		PaidCalls: o.Profile.SaveMonitorCalls, Handover: handover,
 	})
+	sys.Consume.AdmitPeerWait = set.admitPeerWait
 	set.apiDeps = s.apiDeps(set)
 	return set
+}
+
+// admitPeerWait implements consume.Deps.AdmitPeerWait. The memory budget belongs to the API.
+func (set *serviceSet) admitPeerWait() (release func(), ok bool) {
+	api := set.api.Load()
+	if api == nil {
+		return nil, false
+	}
+	return rest.AdmitForwardedClaim(*api)
 }
 
 // apiDeps returns the dependencies of a service set's API, except for the access settings.
@@ -150,7 +160,7 @@ func (s *Server) apiDeps(set *serviceSet) rest.Deps {
 		deps.Console = console.New()
 	}
 	if o.Objects != nil {
-		deps.Objects = o.Objects(o.Disk.GuardUploads(set.objects))
+		deps.Objects = o.Objects(set.sys.Results.Refusals.WatchUploads(o.Disk.GuardUploads(set.objects)))
 	}
 	if m := set.stores.Maintenance; m != nil {
 		deps.Check = m.checkHandler(s.lifetime, set.sys)

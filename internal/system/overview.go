@@ -16,7 +16,7 @@ func newOverview(d *Deps, index *activity.Index) *overview.Cache {
 	reader := Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, CacheBytes: overviewCacheBytes, Targets: d.Targets,
 		Profile: Profile{Shared: d.Profile.Shared, PayloadTTL: d.Profile.PayloadTTL}, PayloadsSweptUntil: d.PayloadsSweptUntil,
-		DefaultMaxLatency: d.DefaultMaxLatency, damage: d.damage, presence: d.presence,
+		DefaultMaxLatency: d.DefaultMaxLatency, damage: d.damage, presence: d.presence, refusals: d.refusals,
 		Hold: d.Hold, Triggers: trigger.Hooks{ManagedScope: d.Triggers.ManagedScope, KeyScope: d.Triggers.KeyScope},
 	}
 	return overview.New(overview.Deps{Clock: d.Clock, PaidCalls: d.Profile.SaveMonitorCalls, Open: func() overview.Services {

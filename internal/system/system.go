@@ -148,9 +148,10 @@ type Deps struct {
 	Compact compact.Tuning
 	Files   func(io.Writer) compact.FileWriter
 
-	// damage and presence are set for the overview's system, which shares them with the rest of its process.
+	// damage, presence and refusals are set for the overview's system, which shares them with the rest of its process.
 	damage   *damage.Tracker
 	presence *presence.Tracker
+	refusals *result.Refusals
 }
 
 // System holds the services of one process.
@@ -226,6 +227,9 @@ func New(d Deps) *System {
 	d.Blob = d.Gate.Guard(d.Blob)
 	if d.damage == nil {
 		d.damage = damage.NewTracker(d.Meta, d.Clock, d.Logger)
+	}
+	if d.refusals == nil {
+		d.refusals = result.NewRefusals(d.Clock)
 	}
 	if d.presence == nil {
 		d.presence = presence.New(presence.Deps{
@@ -352,7 +356,8 @@ func New(d Deps) *System {
 		Meta: d.Meta, Catalog: s.Catalog, Consume: s.Consume, Backlog: s.Backlog, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 	})
 	s.Results = result.New(result.Deps{
-		Backlog: s.Backlog, Catalog: s.Catalog, Consume: s.Consume, Produce: s.Produce, Quota: s.Quota, SplitBusyHeads: d.Profile.ProcessPerRequest,
+		Backlog: s.Backlog, Catalog: s.Catalog, Consume: s.Consume, Produce: s.Produce, Quota: s.Quota, Refusals: d.refusals,
+		SplitBusyHeads: d.Profile.ProcessPerRequest,
 	})
 	s.Named = named.New(named.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Produce: s.Produce, Delay: s.Delay, IDs: d.IDs, Clock: d.Clock, Acknowledged: d.Acknowledged,

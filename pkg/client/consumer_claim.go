@@ -51,6 +51,8 @@ type claimPacing struct {
 	// since is when the last result was processed. The failure of a request that began earlier adds no information.
 	since    time.Time
 	schedule pollSchedule
+	// refusedSince is when the first claim began that the server has not let wait, since the last one that it has served.
+	refusedSince time.Time
 	// shortPolls counts the calls of backOffShortPoll that have waited since the last message.
 	shortPolls int
 	// backlog means that the last claim probably left messages behind.
@@ -272,7 +274,7 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 func (r *consumerRun) sendClaim(ctx context.Context, o ClaimOptions) ([]*Received, error) {
 	timeout := min(max(r.leases.visibility, minClaimTimeout), r.client.retry.AttemptTimeout)
 	messages, err := r.client.claimTraced(ctx, r.topic, r.subscription, o, RetryPolicy{Attempts: 1, AttemptTimeout: timeout})
-	if errors.Is(err, ErrEndOfTopic) || errors.Is(err, ErrTooManyInFlight) {
+	if errors.Is(err, ErrEndOfTopic) || errors.Is(err, ErrTooManyInFlight) || isWaitRefused(err) {
 		r.health.recordRequest(nil)
 	} else {
 		r.health.recordRequest(err)
@@ -293,12 +295,18 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 		return
 	}
 	defer func() { p.since = time.Now() }()
+	if isWaitRefused(c.err) {
+		if isOver := r.waitInsteadOfServer(p, c); !isOver {
+			return
+		}
+		c.err, c.paused = nil, r.paused
+	}
 	if c.err != nil {
 		p.schedule.recordFailure()
 		r.handleClaimError(p, c)
 		return
 	}
-	p.outage = outage{}
+	p.outage, p.refusedSince = outage{}, time.Time{}
 	r.notePause(c.paused)
 	p.schedule.recordResponse(c.messages, c.inconclusive || c.plan.ahead, c.pollPause, time.Now())
 	r.metered.Store(r.adaptiveWait && p.schedule.isMetered())
@@ -337,6 +345,20 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 	default:
 		r.backOffShortPoll(p, c)
 	}
+}
+
+// waitInsteadOfServer pauses after a claim that has found nothing, and that the server had no memory to hold. Once such claims
+// have lasted as long as the wait, it returns true instead, and they count as one empty long poll.
+func (r *consumerRun) waitInsteadOfServer(p *claimPacing, c claimResult) (isOver bool) {
+	p.outage = outage{}
+	if p.refusedSince.IsZero() {
+		p.refusedSince = c.began
+	}
+	if r.options.StopWhenEmpty && time.Since(p.refusedSince) >= c.plan.wait {
+		return true
+	}
+	r.await(r.client.retryDelay(1, c.err))
+	return false
 }
 
 // backOffShortPoll waits after an empty claim, so that a server that does not long-poll is not polled in a tight loop.

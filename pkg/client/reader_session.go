@@ -179,6 +179,10 @@ func (s *readSession) recordResult(ctx context.Context, state *retryState, err e
 		return false
 	}
 	now := time.Now()
+	if isWaitRefused(err) {
+		*state = retryState{retry: now.Add(s.c.retryDelay(1, err))}
+		return false
+	}
 	state.record()
 	state.retry = now.Add(s.c.retryDelay(state.failures, err))
 	transient := retryable(err, true) || s.connected && isExternal(err)

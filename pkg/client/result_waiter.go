@@ -333,6 +333,7 @@ func (wr *waiter) receive(waits []*jobWait, response *wire.JobWait, resultTopic 
 
 // fail ends the waits with err, or lets them back off if it may pass.
 func (wr *waiter) fail(waits []*jobWait, err error) {
+	wr.hasResponse = wr.hasResponse || isWaitRefused(err)
 	failures := 0
 	for _, w := range waits {
 		if wr.hasResponse && isTransient(err) {

@@ -27,12 +27,15 @@ export function Code({ value }: { value?: string }) {
 
 export const Key = ({ of }: { of: Keyed }) => <Code value={of.key_base64 ? `hex ${hex(bytesOf(undefined, of.key_base64))}` : of.key} />;
 
-export function Count({ value, atMost }: { value?: number; atMost?: boolean }) {
+export function Count({ value, atMost, more }: { value?: number; atMost?: boolean; more?: boolean }) {
   if (value === undefined) return <None />;
+  // With both, neither bound is certain.
+  const bound = more ? (atMost ? "About " : "At least ") : atMost ? "At most " : "";
   return (
-    <span class={value ? undefined : "faint"} title={`${atMost ? "At most " : ""}${count(value)}`}>
-      {atMost && "≤ "}
+    <span class={value ? undefined : "faint"} title={`${bound}${count(value)}`}>
+      {atMost && !more && "≤ "}
       {compact(value)}
+      {more && "+"}
     </span>
   );
 }

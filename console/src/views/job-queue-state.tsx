@@ -57,7 +57,7 @@ export function JobCounts({ queue }: { queue: JobQueue }) {
     <>
       <dl class="stats">
         <Stat label="Waiting" note={queue.not_sent > 0 && `and ${count(queue.not_sent)} not sent`}>
-          <Count value={queue.waiting} />
+          <Count value={queue.waiting} more={queue.waiting_more} />
         </Stat>
         <Stat label="Running">
           <Count value={queue.running} />
@@ -99,7 +99,8 @@ function Course({ queue }: { queue: JobQueue }) {
       <div class="card-body stack tight">
         <p>
           <strong>
-            {count(done)} of {plural(queue.jobs, "job")} done.
+            {count(done)} of {queue.waiting_more && "at least "}
+            {plural(queue.jobs, "job")} done.
           </strong>{" "}
           {states[queue.state]?.[2]}{" "}
           {queue.ended_at && (

@@ -149,7 +149,7 @@ export function OverviewTable({ rows, sorting, withinTopic }: { rows: OverviewRo
           sort: "topic_delayed",
           kind: "number",
           hint: "Messages of the topic that are not visible yet",
-          cell: (row) => <Count value={row.topic_delayed} />,
+          cell: (row) => <Count value={row.topic_delayed} more={row.topic_delayed_more} />,
         },
         {
           label: "Dead letters",

@@ -21,12 +21,13 @@ export function Progress({ subscription, topic }: { subscription: Subscription; 
   const finished = finishedOf(status);
   const remaining = end ? 0 : status.ready + status.in_flight + status.delayed + (topic?.messages.delayed ?? 0);
   const all = finished + remaining;
+  const more = !end && topic?.messages.delayed_more;
   const facts = {
     Succeeded: totals && <Count value={totals.succeeded} />,
     "Dead-lettered": totals && <Count value={totals.dead_lettered} />,
     Cancelled: totals?.cancelled ? <Count value={totals.cancelled} /> : undefined,
     Removed: totals && <Count value={totals.removed} />,
-    Remaining: !end && <Count value={remaining} atMost={status.ready_is_upper_bound} />,
+    Remaining: !end && <Count value={remaining} atMost={status.ready_is_upper_bound} more={more} />,
     "Time left": remaining > 0 && timeLeft(status.time_left, status.in_flight),
     Announced: totals && end && (completion ? <Time value={completion.announced_at} /> : "Not yet"),
     Round: completion && completion.round > 1 ? completion.round : undefined,
@@ -35,7 +36,8 @@ export function Progress({ subscription, topic }: { subscription: Subscription; 
     <Card title="Progress" tools={end && <Badge tone="ok">Ended</Badge>}>
       <div class="card-body stack tight">
         <p>
-          Finished {count(finished)} of {count(all)}. {end && "The topic is sealed, and nothing is left."}
+          Finished {count(finished)} of {more && "at least "}
+          {count(all)}. {end && "The topic is sealed, and nothing is left."}
           {topic && !sealed && "More jobs can be sent until the topic is sealed."}
         </p>
         <progress aria-label="Finished jobs" value={end ? all || 1 : finished} max={all || 1} />

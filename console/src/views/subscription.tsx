@@ -55,6 +55,7 @@ export function SubscriptionView({ topic, name, tab }: { topic: string; name: st
         label: "Delayed",
         permitted: can("listDelayed", topic),
         count: row?.topic_delayed,
+        more: row?.topic_delayed_more,
         content: <DelayedMessages topic={topic} />,
       },
       { path: "dead-letters", label: "Dead letters", permitted: canUseDeadLetters(target || topic), content: deadLetters },

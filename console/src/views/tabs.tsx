@@ -10,6 +10,8 @@ export interface Tab {
   /** False if the caller's rights do not permit the tab. */
   permitted?: boolean;
   count?: number;
+  /** True if the server has stopped counting. */
+  more?: boolean;
   content: ComponentChildren;
 }
 
@@ -21,7 +23,7 @@ export function Tabs({ tabs, current = "", href }: { tabs: Tab[]; current?: stri
     label: tab.label,
     href: href(tab.path),
     current: tab === selected,
-    count: tab.count ? compact(tab.count) : undefined,
+    count: tab.count ? `${compact(tab.count)}${tab.more ? "+" : ""}` : undefined,
   }));
   return (
     <>

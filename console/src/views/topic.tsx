@@ -34,6 +34,7 @@ function tabs(topic: Topic, name: string): Tab[] {
       label: "Delayed",
       permitted: can("listDelayed", name),
       count: topic.messages.delayed,
+      more: topic.messages.delayed_more,
       content: <DelayedMessages topic={name} />,
     },
     { path: "dead-letters", label: "Dead letters", permitted: canUseDeadLetters(name), content: <DeadLetters topic={name} /> },
@@ -106,8 +107,7 @@ function Status({ topic }: { topic: Topic }) {
           {bytes(messages.bytes)}
         </Stat>
         <Stat label="Delayed" history={track(`${name}/delayed`, topic, messages.delayed)}>
-          <Count value={messages.delayed} />
-          {messages.delayed_more && "+"}
+          <Count value={messages.delayed} more={messages.delayed_more} />
         </Stat>
         <Stat label="Open segments" note={`${count(segments.sealed)} sealed${segments.hot ? `, ${count(segments.hot)} hot` : ""}`}>
           <Count value={segments.open} />

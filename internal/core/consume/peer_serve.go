@@ -89,6 +89,13 @@ func (s *Service) ServeClaim(ctx context.Context, request []byte) ([]byte, error
 	if _, err := ownership.Decode(request, &call); err != nil {
 		return nil, err
 	}
+	if call.Request.Wait > 0 && s.AdmitPeerWait != nil {
+		release, ok := s.AdmitPeerWait()
+		if !ok {
+			return ownership.Encode(claimReply{})
+		}
+		defer release()
+	}
 	ctx = catalog.WithScope(ctx, call.Scope)
 	endWait := make(chan struct{})
 	call.Request.EndWait = endWait

@@ -323,3 +323,23 @@ func TestForwardedFieldsKeepTheirNames(t *testing.T) {
 		}
 	}
 }
+
+func TestLongPollWaitsAtItsSenderIfTheOwnerHasNoMemory(t *testing.T) {
+	f := consumetest.New(t, consumetest.Options{})
+	m := f.CreateTopic("a", 1, nil)
+	f.Add(m.Open[0], true, consumetest.Bodies("x", "y", "z")...)
+	var hasMemory bool
+	var asked, released int
+	f.Service.AdmitPeerWait = func() (func(), bool) {
+		asked++
+		return func() { released++ }, hasMemory
+	}
+	useSender(f)
+	for i, wait := range []time.Duration{0, time.Second, time.Second} {
+		hasMemory = i == 2
+		claimed, err := f.Service.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1, Wait: wait})
+		if err != nil || len(claimed.Deliveries) != 1 || asked != i || released != i/2 {
+			t.Errorf("claim %d: got %d deliveries, %v, after %d reservations and %d releases", i, len(claimed.Deliveries), err, asked, released)
+		}
+	}
+}

@@ -121,6 +121,8 @@ type Deps struct {
 	Repeatable bool
 	// Router, unless nil, passes claims and acks to the server that owns their topic.
 	Router ownership.Router
+	// AdmitPeerWait, unless nil, reserves the memory of a long poll that another server has forwarded. Without any, the poll waits there.
+	AdmitPeerWait func() (release func(), ok bool)
 	// Reverts, unless nil, receives the reverts that a request could not finish. Its owner must run it. Without a queue,
 	// those claims expire.
 	Reverts *RevertQueue

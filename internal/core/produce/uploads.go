@@ -152,6 +152,17 @@ func (u Uploader) Put(ctx context.Context, body io.Reader, expected blob.Expecte
 // uploadPrefix returns the key prefix of a topic's uploads. An upload can only be submitted to its own topic.
 func uploadPrefix(topic queue.TopicID) string { return blob.PrefixUploads + string(topic) + "/" }
 
+// UploadOwner returns the topic and the owner of an upload. owner is empty for a producer's upload, and for any other object.
+func UploadOwner(key string) (_ queue.TopicID, owner string) {
+	rest, isUpload := strings.CutPrefix(key, blob.PrefixUploads)
+	if !isUpload {
+		return "", ""
+	}
+	topic, name, _ := strings.Cut(rest, "/")
+	_, owner, _ = strings.Cut(name, ownerSeparator)
+	return queue.TopicID(topic), owner
+}
+
 // validateUploadName checks that object can be an upload of the topic with this owner, which is empty for a producer.
 func validateUploadName(topic queue.TopicID, owner, object string) error {
 	if err := blob.ValidateKey("object", object); err != nil {

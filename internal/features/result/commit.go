@@ -66,6 +66,12 @@ func (c *committer) commit(ctx context.Context, t *consume.Transaction, ack []me
 	} else {
 		err = write()
 	}
+	for _, r := range t.Offsets {
+		for offset := r.Lo; offset < r.Hi; offset++ {
+			job := queue.MessageID{Segment: t.Segment, Offset: offset}
+			c.Refusals.note(target.ID(), func() string { return uploadOwner(t.Subscription, job) }, err)
+		}
+	}
 	return results, asUnavailable(err)
 }
 

@@ -36,6 +36,8 @@ type Deps struct {
 	Consume *consume.Service
 	Produce *produce.Service
 	Quota   *quota.Service
+	// Refusals is required too.
+	Refusals *Refusals
 	// SplitBusyHeads is for processes that cannot coalesce their transactions, which conflict on DynamoDB.
 	SplitBusyHeads bool
 }

@@ -34,6 +34,21 @@ func (s *Service) Blocked(ctx context.Context, source *catalog.Map, sub *record.
 	return "", err
 }
 
+// Refused returns how many results for a subscription's result topic this process has lately refused for lack of space. Claims
+// do not depend on it, because other jobs may have smaller results or none, and their ends free space.
+//
+// Errors: those of catalog.Service.OpenReference.
+func (s *Service) Refused(ctx context.Context, source *catalog.Map, sub *record.Subscription) (uint64, error) {
+	if sub.ResultTopic == "" {
+		return 0, nil
+	}
+	target, err := s.Catalog.OpenReference(ctx, source, sub, record.RoleResult)
+	if err != nil {
+		return 0, err
+	}
+	return s.Refusals.count(target.ID()), nil
+}
+
 // Check is Blocked for a claim of a subscription that has a result topic.
 //
 // Errors: one that quota.IsBacklogFull recognizes; CodeResultTopicUnavailable; the store's.

@@ -166,3 +166,42 @@ func TestResultsMayUsePartOfTheDiskReserve(t *testing.T) {
 		f.Ack(jobs, sub, all[1].Receipt)
 	})
 }
+
+func TestRefusedResultsCountUntilTheyAreStoredOrGivenUp(t *testing.T) {
+	const reserve = 1 << 20
+	var free atomic.Int64
+	free.Store(1 << 30)
+	disk := diskspace.New("", diskspace.Options{Reserve: reserve, Measure: func(string) (int64, int64, error) { return 1 << 30, free.Load(), nil }})
+	run(t, setup{deps: system.Deps{Disk: disk}, sub: topics.SubscriptionConfig{VisibilityTimeout: time.Hour}}, func(f *fixture) {
+		f.send("a", "b", "c")
+		all, ctx := f.work(3), f.t.Context()
+		wantRefused := func(want uint64) {
+			f.t.Helper()
+			m, workers, err := f.Consume.Views.OpenToConsume(ctx, jobs, sub)
+			f.Must(err)
+			if got, err := f.Results.Refused(ctx, m, workers); got != want || err != nil {
+				f.t.Errorf("got %d refused results, %v; want %d", got, err, want)
+			}
+		}
+		free.Store(reserve/2 + 10<<10)
+		disk.Usage()
+		all[0].Body = make([]byte, 20<<10)
+		for range 2 {
+			f.wantCode(f.ack(f.Process, all[0]), queue.CodeResultTopicUnavailable)
+		}
+		receiptErr, err := f.Results.Upload(ctx, f.Consume, jobs, sub, all[1].Receipt, 0, func(u produce.Uploader) error {
+			_, err := u.StartMultipart(ctx, 100<<20, "")
+			return err
+		})
+		f.Must(err)
+		f.wantCode(receiptErr, queue.CodeResultTopicUnavailable)
+		f.Must(f.ack(f.Process, all[2])) // a smaller result fits
+		wantRefused(2)
+
+		free.Store(1 << 30)
+		f.Must(f.ack(f.Process, all[0]))
+		wantRefused(1)
+		time.Sleep(time.Minute)
+		wantRefused(0)
+	})
+}

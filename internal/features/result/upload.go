@@ -43,7 +43,9 @@ func (s *Service) Upload(
 		return receiptErr, nil
 	}
 	owner := uploadOwner(sub, queue.MessageID{Segment: receipt.Segment, Offset: receipt.Lo})
-	err = asUnavailable(step(s.Produce.UploaderFor(target, owner)))
+	err = step(s.Produce.UploaderFor(target, owner))
+	s.Refusals.noteUpload(target.ID(), owner, err)
+	err = asUnavailable(err)
 	if queue.CodeOf(err) == queue.CodeResultTopicUnavailable {
 		return err, nil
 	}

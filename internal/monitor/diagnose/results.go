@@ -13,10 +13,14 @@ import (
 // These rules report result and completion topics that accept no messages. As in destinations.go, their texts name no other
 // topic, and their command shows the names that the caller may see.
 
-// checkResultTopics sets f.ResultBlock and f.CompletionBlock. Damage in those topics must not hide the subscription's status.
+// checkResultTopics sets f.ResultBlock, f.RefusedResults and f.CompletionBlock. Damage in those topics must not hide the subscription's status.
 func (s *Service) checkResultTopics(ctx context.Context, m *catalog.Map, f *Facts) (err error) {
 	f.ResultBlock, err = s.Results.Blocked(ctx, m, f.Subscription)
-	if err != nil && !queue.Is(err, queue.KindCorrupt) {
+	if err == nil && f.ResultBlock == "" && f.InFlight > 0 {
+		f.RefusedResults, err = s.Results.Refused(ctx, m, f.Subscription)
+		f.RefusedResults = min(f.RefusedResults, f.InFlight) // other subscriptions may share the result topic
+	}
+	if err != nil && !queue.Is(err, queue.KindCorrupt) && !queue.Is(err, queue.KindNotFound) {
 		return err
 	}
 	f.CompletionBlock, _, err = s.Topics.ReferenceBlock(ctx, m, f.Subscription, record.RoleCompletion)
@@ -26,7 +30,22 @@ func (s *Service) checkResultTopics(ctx context.Context, m *catalog.Map, f *Fact
 	return nil
 }
 
+// ResultBlocked returns the value of wire.SubscriptionStatus.ResultBlocked.
+func (f *Facts) ResultBlocked() string {
+	if f.RefusedResults > 0 {
+		return wire.ResultStorageFull
+	}
+	return f.ResultBlock
+}
+
 func (d diagnosis) resultTopicUnusable() *wire.Problem {
+	if d.RefusedResults > 0 {
+		return &wire.Problem{
+			Code: wire.ProblemResultTopicUnusable, Severity: wire.SeverityError, Messages: d.RefusedResults, Command: "spillway status",
+			Cause:  fmt.Sprintf("The storage has no room for a result, which keeps %s from ending.", count(d.RefusedResults, "job")),
+			Action: "Make room on the disk, or purge or delete a topic. Workers keep their claims, and store their results once those fit.",
+		}
+	}
 	if d.ResultBlock == "" || d.End { // after the end, no result needs the topic
 		return nil
 	}

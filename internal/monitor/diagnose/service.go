@@ -6,7 +6,8 @@
 // job queue with a backlog, and reads of the dead-letter topic's newest refs and of the topics to which its trigger appends. Keys and the names of consumers are read
 // only once a problem is suspected.
 //
-// No state is kept in memory, so all processes agree. While a subscription has an old backlog, works on jobs or loses messages,
+// No state is kept in memory, so all processes agree, except on the results that full storage has refused.
+// While a subscription has an old backlog, works on jobs or loses messages,
 // a diagnosis stores a short history in its record about once a minute (history.go).
 //
 // The package does not decide who may see keys and failure reasons.
@@ -84,9 +85,11 @@ type Facts struct {
 	DeadLetterBlock topics.DeadLetterBlock
 	DeadLetterName  string
 	DeadLettered    DeadLettered
-	// ResultBlock is a value of wire.SubscriptionStatus.ResultBlocked, and CompletionBlock is why the completion topic accepts no messages.
+	// ResultBlock is the result of result.Service.Blocked, and CompletionBlock is why the completion topic accepts no messages.
 	ResultBlock     string
 	CompletionBlock topics.DeadLetterBlock
+	// RefusedResults counts the running jobs whose results the storage has no room for. It is 0 if there is a ResultBlock.
+	RefusedResults uint64
 	// DefaultMaxLatency replaces queue.DefaultMaxLatency, unless it is 0.
 	DefaultMaxLatency time.Duration
 	// Success says whether deliveries succeed. It comes from the history.

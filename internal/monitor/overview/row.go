@@ -131,8 +131,9 @@ func (r row) addTo(totals *wire.OverviewTotals, now time.Time) {
 func (r row) render(now time.Time, scope record.Scope, index topicIndex) wire.OverviewRow {
 	t, s := r.topic, r.subscription
 	out := wire.OverviewRow{
-		Topic: t.Name, Paused: t.Paused, Stored: t.Stored, TopicDelayed: t.Delayed, ProduceRate: t.Produced.PerSecond,
-		CheckedAt: wire.Time(r.checkedAt().UnixMilli()), Age: r.age(now), SNSTopic: t.SNS, Notices: t.notices, Link: t.isLink(),
+		Topic: t.Name, Paused: t.Paused, Stored: t.Stored, TopicDelayed: t.Delayed, TopicDelayedMore: t.moreDelayed,
+		ProduceRate: t.Produced.PerSecond,
+		CheckedAt:   wire.Time(r.checkedAt().UnixMilli()), Age: r.age(now), SNSTopic: t.SNS, Notices: t.notices, Link: t.isLink(),
 	}
 	if err := t.checkOf(s).Err; err != nil {
 		out.Error = wire.ErrorOf(err)

@@ -51,9 +51,17 @@ func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 		defer unregister()
 		req.EndWait = ended
 	}
+	var refusal error
+	req.Wait, refusal = c.w.memory.admitClaim(req.Wait)
 	claimed, err := s.sys.Consume.Claim(c.readContext(), req)
 	if err != nil {
 		return err
+	}
+	if refusal != nil && len(claimed.Deliveries) == 0 && !claimed.End && !claimed.More && !claimed.NeedsSlots {
+		if len(deref(in.Ack)) == 0 {
+			return refusal
+		}
+		claimed.More = true // an error would hide the results of the acks, so the next claim gets it
 	}
 	s.announceOwner(c) // the owner may have changed during the wait
 	if s.PollPause > 0 {

@@ -83,7 +83,7 @@ type Deps struct {
 	StallTimeout time.Duration
 	// BodyBytes bounds the total size of the large request and response bodies in memory. Small request bodies get an
 	// eighth of it in addition. A request waits a few seconds for others to finish, and is then rejected with
-	// queue.CodeThrottled. 0 means no limit.
+	// queue.CodeThrottled. Long polls and waits for jobs get as much again. 0 means no limit.
 	BodyBytes int64
 	// MaxResponseBytes bounds the body of a response with messages, for platforms that have such a limit (Lambda: 6
 	// MB). With 0, JSON and XML end after queue.MaxClaimBytes of encoded messages.

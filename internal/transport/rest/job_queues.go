@@ -149,7 +149,7 @@ func (s *server) roundOf(ctx context.Context, q topics.JobQueue) (record.Round, 
 
 // addJobCounts sets the counts and the problems of a job queue's status from those of its subscription.
 func (s *server) addJobCounts(c *requestContext, q topics.JobQueue, out *wire.JobQueueStatus) error {
-	delayed, _, err := s.sys.Delay.Count(c.Context(), c.topic, maxCountedDelayed) // first, because jobs move from there to the segments
+	delayed, more, err := s.sys.Delay.Count(c.Context(), c.topic, maxCountedDelayed) // first, because jobs move from there to the segments
 	if err != nil {
 		return err
 	}
@@ -164,6 +164,7 @@ func (s *server) addJobCounts(c *requestContext, q topics.JobQueue, out *wire.Jo
 	c.w.Header().Del(wire.HeaderETag)
 	st := sub.Status
 	out.Waiting, out.Running, out.Totals, out.Problems = uint64(delayed)+st.Ready+st.Delayed, st.InFlight, deref(st.Totals), st.Problems
+	out.WaitingMore = more
 	out.Pace, out.Paused = st.Pace, sub.Paused || st.TopicPaused
 	out.Running -= report.Status.Stopping // they count as cancelled
 	if end := st.Completion; end != nil {

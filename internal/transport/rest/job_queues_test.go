@@ -3,6 +3,7 @@ package rest_test
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -165,5 +166,22 @@ func TestHostAuthorizesOnlyTheForeignTopicsOfAJobQueue(t *testing.T) {
 	a.ok(t, nil, "POST", videosTopic+".results/rename", `{"to":"secret"}`)
 	if after := blocked(); before != "" || after != "suspended" {
 		t.Errorf("the results are blocked by %q, and after a rename by %q; want only a suspension after it", before, after)
+	}
+}
+
+func TestCappedCountOfDelayedJobsSaysSo(t *testing.T) {
+	a := newAPI(t)
+	a.skipSchemas = true
+	a.ok(t, nil, "PUT", videosQueue, `{}`)
+	for i, jobs := range []int{9_999, 2} {
+		a.ok(t, nil, "POST", videosTopic+"/messages", `{"messages":[`+strings.Repeat(`,{"delay":3600}`, jobs)[1:]+`]}`)
+		if got := get[wire.JobQueueStatus](t, a, videosQueue); got.Waiting != uint64(9_999+i) || got.WaitingMore != (i == 1) {
+			t.Errorf("got %d waiting jobs, and more: %t", got.Waiting, got.WaitingMore)
+		}
+	}
+	a.skipSchemas = false
+	rows := get[wire.Overview](t, a, "/v1/overview").Rows
+	if !slices.ContainsFunc(rows, func(r wire.OverviewRow) bool { return r.TopicDelayed == 10_000 && r.TopicDelayedMore }) {
+		t.Errorf("got the rows %+v", rows)
 	}
 }

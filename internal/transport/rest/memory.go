@@ -39,6 +39,7 @@ const (
 //   - A response leaves as much memory to other responses as it takes, and claims get smaller as memory gets scarce.
 //   - Slow uploads can keep only half of the memory for request bodies while others wait (upload.go).
 //   - So can the sends of one topic, and waiting requests take turns by topic (memory_topics.go).
+//   - Long polls and waits have memory of their own (memory_waits.go).
 //
 // A request waits for a quota only while it holds no part of total. Otherwise requests could deadlock.
 type memoryBudget struct {
@@ -46,6 +47,8 @@ type memoryBudget struct {
 	total, responses *quota
 	requests         *bodyPool
 	smallRequests    *bodyPool
+	// waits is for the requests that wait, and checks for the requests for many jobs that found no room there.
+	waits, checks waitPool
 	// released counts the bytes released since memory was last returned to the operating system.
 	released atomic.Int64
 	idle     *time.Timer
@@ -61,6 +64,7 @@ func newMemoryBudget(size int64, freeOSMemory func()) *memoryBudget {
 	perDirection := size - min(max(size/4, queue.MaxRequestBytes), size/2)
 	m := &memoryBudget{
 		total: newQuota(size), responses: newQuota(perDirection), requests: newBodyPool(perDirection), smallRequests: newBodyPool(size / smallShare),
+		waits: waitPool{size: size}, checks: waitPool{size: size / checkShare},
 	}
 	m.idle = time.AfterFunc(memoryIdle, func() {
 		if m.released.Load() >= memoryIdleBytes {
@@ -151,6 +155,9 @@ type reservation struct {
 	pool *bodyPool
 	// admittedTo is the topic against whose share the body counts, if any.
 	admittedTo string
+	// waitPool, unless nil, has given waitHeld bytes for the request's wait.
+	waitPool *waitPool
+	waitHeld int64
 }
 
 // usage is how many bytes a request has asked for in one direction, and how many it has reserved for them.
@@ -246,6 +253,7 @@ func (r *reservation) contended() bool {
 
 // release returns the reserved memory to the budget.
 func (r *reservation) release() {
+	r.releaseWait()
 	r.releaseBody()
 	if r.response.held > 0 {
 		r.giveBack(r.responses, r.response.held)

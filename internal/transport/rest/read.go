@@ -226,9 +226,14 @@ func (s *server) readRecords(c *requestContext) error {
 	if err := s.checkTopicID(c); err != nil {
 		return err
 	}
+	var refusal error
+	req.Wait, refusal = c.w.memory.admitRead(req.Wait, 1)
 	page, err := s.sys.LogRead.Records(c.readContext(), req)
 	if err := cmp.Or(s.checkTopicID(c), err); err != nil {
 		return err
+	}
+	if refusal != nil && len(page.Deliveries) == 0 && page.Next == req.Offset && !page.End && !page.PrimaryChanged {
+		return refusal
 	}
 	return s.writeRecords(c, &page)
 }

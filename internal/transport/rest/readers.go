@@ -234,9 +234,13 @@ func (s *server) pollSegments(c *requestContext, in *wire.PollRequest) error {
 		}
 		positions[at.Segment] = readers.Position{Offset: at.Offset, History: history.Token(at.History)}
 	}
-	updates, err := s.sys.Readers.Poll(c.Context(), readers.Topic{Name: c.topic, ID: in.TopicID}, positions, amount.FromSeconds(in.Wait))
+	wait, refusal := c.w.memory.admitRead(amount.FromSeconds(in.Wait), len(positions))
+	updates, err := s.sys.Readers.Poll(c.Context(), readers.Topic{Name: c.topic, ID: in.TopicID}, positions, wait)
 	if err != nil {
 		return err
+	}
+	if refusal != nil && len(updates) == 0 {
+		return refusal
 	}
 	out := wire.PollAnswer{Segments: make([]wire.SegmentNews, len(updates))}
 	for i, n := range updates {

@@ -34,9 +34,14 @@ func (s *server) getResult(c *requestContext) error {
 		return err
 	}
 	req.ID = c.PathValue("id")
+	var refusal error
+	req.Wait, refusal = c.w.memory.admitRead(req.Wait, 1)
 	found, err := s.sys.Lookup.Get(c.readContext(), req)
 	if err != nil {
 		return err
+	}
+	if refusal != nil && found.State == wire.JobPending {
+		return refusal
 	}
 	out, err := s.convertOutcome(c, req, found)
 	if err != nil {
@@ -89,6 +94,13 @@ func (s *server) waitFor(c *requestContext, req lookup.Request) error {
 		}
 		wait.Waited = &waited
 	}
+	mayWait, err := c.w.memory.admitJobs(min(len(wait.IDs), queue.MaxWaitIDs))
+	if err != nil {
+		return err
+	}
+	if !mayWait {
+		wait.Wait = 0
+	}
 	out := wire.JobWait{Jobs: []wire.EndedJob{}}
 	encoded, used := s.buffer(), 0
 	defer s.recycle(encoded)
@@ -112,6 +124,10 @@ func (s *server) waitFor(c *requestContext, req lookup.Request) error {
 	if err := cmp.Or(err, failure); err != nil {
 		return err
 	}
+	if !mayWait && !out.More { // the client does the waiting, as it does for a function
+		_, pause := lookup.Pace(deref(wait.Waited), true)
+		retryAfter = max(pause, refusedWaitPause)
+	}
 	out.RetryAfter = retryAfter.Seconds()
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
@@ -121,9 +137,13 @@ func (s *server) getJob(c *requestContext) error {
 	if err != nil {
 		return err
 	}
+	wait, refusal := c.w.memory.admitRead(wait, 1)
 	found, err := s.sys.Lookup.GetJob(c.Context(), c.topic, c.PathValue("id"), wait)
 	if err != nil {
 		return err
+	}
+	if refusal != nil && found.State == wire.JobPending {
+		return refusal
 	}
 	return s.writeJSON(c.w, http.StatusOK, jobResultOf(found, true))
 }

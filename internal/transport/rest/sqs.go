@@ -58,8 +58,13 @@ func (x *Exchange) AdmitSend(topic string) error {
 	return rw.memory.admitSend(x.Request.Context(), topic, x.arrived)
 }
 
-// BeginPoll stops counting a small body against Deps.BodyBytes, so that long polls cannot use it up.
-func (x *Exchange) BeginPoll() { x.Writer.(*responseWriter).memory.releaseSmallBody() }
+// AdmitReceive returns how long a receive may wait within Deps.BodyBytes. If that is not the time that it has asked for, refusal
+// is its response unless it finds messages at once.
+func (x *Exchange) AdmitReceive(wait time.Duration) (_ time.Duration, refusal error) {
+	memory := &x.Writer.(*responseWriter).memory
+	memory.releaseSmallBody()
+	return memory.admitClaim(wait)
+}
 
 // ReadContext returns the context for a service call that reads message bodies for the response. The bodies count
 // against Deps.BodyBytes, together with the usual size of their encoded form. Both are reserved at once, because a

@@ -227,7 +227,7 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 	}
 	out.LongestInFlight = report.LongestInFlight.Seconds()
 	out.LastClaimAt, out.DeadLetterBlocked = wire.Time(report.LastClaim), string(report.DeadLetterBlock)
-	out.ResultBlocked, out.Pace = report.ResultBlock, report.Pace()
+	out.ResultBlocked, out.Pace = report.ResultBlocked(), report.Pace()
 	if c.Method == http.MethodGet {
 		out.Consumers, out.ConsumersUnavailable = report.ConsumerStatuses(), report.Consumers.Unavailable
 	}

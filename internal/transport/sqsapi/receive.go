@@ -61,23 +61,23 @@ func (c *request) receiveMessage() error {
 func (c *request) receive(r *receiveResult) error {
 	wait, _ := strconv.Atoi(cmp.Or(c.q.attribute(attrWait), "0"))
 	wait = valueOr(c.in.Wait, wait)
-	c.x.BeginPoll()
+	admitted, refusal := c.x.AdmitReceive(seconds(wait))
 	c.releaseBuffers()
 	claimed, err := c.claim(consume.ClaimRequest{
 		Topic: c.q.name, Subscription: Subscription, Consumer: c.consumer, MaxMessages: valueOr(c.in.MaxMessages, 1),
-		MaxBytes: c.x.ClaimBytes(maxEntries * maxMessageBytes), Wait: seconds(wait),
+		MaxBytes: c.x.ClaimBytes(maxEntries * maxMessageBytes), Wait: admitted,
 		Visibility: seconds(r.Visibility), StayVisible: r.Visibility == 0, FIFO: c.q.fifo(), EndIfReplaced: true, WaitAtEnd: true,
 	})
 	c.takeBuffers()
 	c.out.begin(c.action)
 	if err != nil && queue.CodeOf(err) == queue.CodeTooManyInFlight {
 		if wait > 0 || c.q.fifo() {
-			return nil
+			return refusal
 		}
 		return errOverLimit.with("The maximum number of in flight messages is reached: %d.", c.q.sub.MaxInFlight)
 	}
 	if err != nil || len(claimed.Deliveries) == 0 {
-		return err
+		return cmp.Or(err, refusal)
 	}
 	c.followSubscription(claimed.Subscription)
 	r.At = claimed.Deliveries[0].ClaimExpires.Add(-seconds(r.Visibility))

@@ -63,7 +63,9 @@ type JobQueueStatus struct {
 	NotSent uint64 `json:"not_sent"`
 	// Waiting includes the jobs that are delayed or wait for a retry.
 	Waiting uint64 `json:"waiting"`
-	Running uint64 `json:"running"`
+	// WaitingMore is set if the count of delayed jobs has reached its limit. Waiting and Jobs are then lower bounds.
+	WaitingMore bool   `json:"waiting_more,omitempty"`
+	Running     uint64 `json:"running"`
 	Totals
 	Pace
 

@@ -56,6 +56,8 @@ type OverviewRow struct {
 	// Stored counts the messages that the topic keeps, and TopicDelayed those that are not visible yet.
 	Stored       uint64 `json:"stored"`
 	TopicDelayed uint64 `json:"topic_delayed"`
+	// TopicDelayedMore is set if that count has reached its limit.
+	TopicDelayedMore bool `json:"topic_delayed_more,omitempty"`
 	// DeadLetters counts the subscription's unfinished messages in DeadLetterTopic. It is absent if that topic has not been
 	// checked, or if the caller may not see it. DeadLettersIsUpperBound is set if they were too many to check the source of each.
 	DeadLetterTopic         string  `json:"dead_letter_topic,omitempty"`

@@ -87,6 +87,8 @@ const (
 const (
 	// ResultTopicFull means that the result topic has reached its backlog limit.
 	ResultTopicFull = "full"
+	// ResultStorageFull means that the storage has no room for the results of running jobs. Claims still deliver.
+	ResultStorageFull = "storage_full"
 )
 
 // Totals counts the finished jobs of a subscription's current round.

@@ -214,7 +214,7 @@ type SubscriptionStatus struct {
 	// Messages that have exhausted their deliveries then stay in Delayed, and with OrderingKey they block their keys.
 	DeadLetterBlocked string `json:"dead_letter_blocked,omitempty"`
 	// ResultBlocked is the reason, such as ResultTopicFull or DeadLetterSealed, why the subscription delivers nothing for the
-	// sake of its result topic.
+	// sake of its result topic, or ResultStorageFull.
 	ResultBlocked string `json:"result_blocked,omitempty"`
 	// Totals is set if the subscription has a completion topic, and Completion once the current round's end was announced.
 	Totals     *Totals     `json:"totals,omitempty"`

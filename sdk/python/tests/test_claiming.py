@@ -165,6 +165,17 @@ class Claiming:
         self.assertEqual([(h.healthy, h.active, h.error.code) for h in handled], [(True, 1, "http_error")])
         self.assertEqual(consumer.health().state, "stopped")
 
+    async def test_refused_wait_is_no_failure(self) -> None:
+        await self.fill("a")
+        self.enterContext(patch("spillway._consuming.poll_schedule.FIRST_RETRY_PAUSE", 0))
+        refusal = b'{"error": {"code": "throttled", "message": "", "retryable": true, "details": {"field": "wait"}}}'
+        replies, health = [(429, {}, refusal)] * 3, []
+        self.proxy.intercept = lambda action, _: replies.pop() if action == "claims" and replies else None
+        consumer = self.consumer(lambda _: asyncio.sleep(0, health.append(consumer.health())))
+        with self.assertNoLogs("spillway", "WARNING"):
+            await Awaited(consumer).run()
+        self.assertEqual((replies, [(h.state, h.error) for h in health]), ([], [("running", None)]))
+
     async def test_ack_is_retried_after_a_page_of_a_proxy(self) -> None:
         await self.fill("a")
         replies = [(404, {}, PAGE)]

@@ -151,3 +151,6 @@ export function describeError(error: unknown): string {
     return "a value that cannot be converted to a string";
   }
 }
+
+/** The server works, but has no memory for another waiting request. */
+export const isWaitRefused = (error: unknown): boolean => error instanceof SpillwayError && error.code === "throttled" && error.details.field === "wait";

@@ -1,7 +1,7 @@
 // A consumer's claim requests, and how a stop ends them.
 import type { Claim, Claims } from "./claims.js";
 import { POLL_ID } from "./connection.js";
-import { isRetryable } from "./errors.js";
+import { isRetryable, isWaitRefused } from "./errors.js";
 import { parseFeatures } from "./features.js";
 import { platform, sleep } from "./platform.js";
 import { MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parseSeconds, type PollSchedule } from "./poll-schedule.js";
@@ -60,7 +60,7 @@ export class Poller {
       acks?.finish(undefined, error);
       if (signal.aborted) return { claims: [] };
       if (!isRetryable(error)) throw error;
-      this.subscription.warn(error);
+      if (!isWaitRefused(error)) this.subscription.warn(error);
       this.schedule.recordFailure(error.retry_after);
       return { claims: [], hasFailed: true };
     } finally {

@@ -634,6 +634,7 @@ export type JobQueueStatus = {
     jobs: number;
     not_sent: number;
     waiting: number;
+    waiting_more?: boolean;
     running: number;
     succeeded: number;
     dead_lettered: number;
@@ -756,6 +757,7 @@ export type OverviewRow = {
     oldest_age?: number;
     stored: number;
     topic_delayed: number;
+    topic_delayed_more?: boolean;
     dead_letter_topic?: string;
     dead_letters?: number;
     dead_letters_is_upper_bound?: boolean;

@@ -2,7 +2,7 @@
 import type { ClaimKeeper } from "./claim-keeper.js";
 import { type Client, connection, route, subscriptionRoute, uploader } from "./client.js";
 import type { Connection, Reply, RequestOptions } from "./connection.js";
-import { asConsumerError, isRetryable, type Results, unexpectedResponse } from "./errors.js";
+import { asConsumerError, isRetryable, isWaitRefused, type Results, unexpectedResponse } from "./errors.js";
 import { SETTINGS_MEDIA_TYPE } from "./http.js";
 import type { Entry } from "./messages.js";
 import { type Json, platform, sleep } from "./platform.js";
@@ -112,8 +112,9 @@ export class Subscription {
     } catch (cause) {
       options.signal?.throwIfAborted();
       const error = asConsumerError(cause);
+      if (isWaitRefused(error)) this.isFailing = false;
       // A rejected release, such as a dead letter without a dead-letter topic, concerns only its message.
-      if (error.retryable || action !== "release") this.#recordFailure(error);
+      else if (error.retryable || action !== "release") this.#recordFailure(error);
       throw error;
     }
   }

@@ -40,6 +40,23 @@ test("a running consumer retries whatever is not Spillway's response", async (t)
   }));
 });
 
+test("a wait that the server refuses is no failure", async () => {
+  const { producer, seal, consumer } = await setUp();
+  producer.send("a");
+  await seal();
+  const error = { code: "throttled", message: "", retryable: true, details: { field: "wait" } };
+  let refusals = 2;
+  const client = new Client(endpoint, {
+    token,
+    fetch: async (url, init) => (url.endsWith("/claims") && refusals-- > 0 ? Response.json({ error }, { status: 429 }) : fetch(url, init)),
+  });
+  const seen: unknown[] = [];
+  const handler = (): void => void seen.push(worker.health().state, worker.health().error);
+  const worker = consumer({ handler, warn: (warning) => void seen.push(warning) }, client);
+  await worker.run();
+  assert.deepEqual(seen, ["running", undefined]);
+});
+
 test("a wrong address or token fails at the start", async (t) => {
   const { consumer } = await setUp();
   for (const status of [200, 403, 404]) {

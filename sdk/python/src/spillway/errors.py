@@ -148,6 +148,11 @@ def is_permanent(error: SpillwayError) -> bool:
     return error.args[0].get("retryable") is False and error.code not in INFRASTRUCTURE_CODES
 
 
+def is_wait_refused(error: SpillwayError) -> bool:
+    """Returns whether the server works, but has no memory for another waiting request."""
+    return error.code == "throttled" and error.details.get("field") == "wait"
+
+
 def response_error(status: int, body: bytes, retry_after: str) -> SpillwayError:
     """Converts a failed response, which may also come from a gateway or an object store."""
     seconds = int(retry_after) if retry_after.isdecimal() else 0

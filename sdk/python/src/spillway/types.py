@@ -633,6 +633,7 @@ class JobQueueStatus(TypedDict):
     jobs: int
     not_sent: int
     waiting: int
+    waiting_more: NotRequired[bool]
     running: int
     succeeded: int
     dead_lettered: int
@@ -693,6 +694,7 @@ class OverviewRow(TypedDict):
     oldest_age: NotRequired[float]
     stored: int
     topic_delayed: int
+    topic_delayed_more: NotRequired[bool]
     dead_letter_topic: NotRequired[str]
     dead_letters: NotRequired[int]
     dead_letters_is_upper_bound: NotRequired[bool]

@@ -70,7 +70,7 @@ func statusText(s *backfill.Status) string {
 	text := render.RowsText(append(rows, [][2]any{
 		{"jobs", units.Group(s.Jobs)},
 		{"not sent", units.Group(s.NotSent)},
-		{"waiting", units.Group(s.Waiting)},
+		{"waiting", render.AtLeast(units.Group(s.Waiting), s.WaitingMore)},
 		{"running", units.Group(s.Running)},
 		{"succeeded", units.Group(s.Succeeded)},
 		{"failed", units.Group(s.DeadLettered)},

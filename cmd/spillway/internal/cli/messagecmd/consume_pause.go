@@ -62,7 +62,7 @@ func (n *pauseNotifier) notify(ctx context.Context, paused bool) {
 	switch {
 	case err != nil || sub.Status == nil:
 		state = "is paused, or its result topic accepts no results"
-	case sub.Paused || sub.Status.TopicPaused:
+	case sub.Paused || sub.Status.TopicPaused || sub.Status.ResultBlocked == wire.ResultStorageFull:
 	case sub.Status.ResultBlocked == wire.ResultTopicFull:
 		n.isBlocked, state = true, "delivers nothing while its result topic is at its backlog limit"
 	case sub.Status.ResultBlocked != "":

@@ -87,7 +87,7 @@ func jobQueueShow(env *app.Env) *cobra.Command {
 		if err != nil {
 			return explainMissingQueue(err, args[0])
 		}
-		unfinished := fmt.Sprintf("%s waiting, %s running", units.Group(q.Waiting), units.Group(q.Running))
+		unfinished := fmt.Sprintf("%s waiting, %s running", render.AtLeast(units.Group(q.Waiting), q.WaitingMore), units.Group(q.Running))
 		if q.NotSent > 0 {
 			unfinished += ", " + units.Group(q.NotSent) + " not sent"
 		}
@@ -95,7 +95,7 @@ func jobQueueShow(env *app.Env) *cobra.Command {
 			{"job queue", q.Name},
 			{"state", q.State},
 			{"created", render.TimeAndAge(q.CreatedAt)},
-			{"jobs", units.Group(q.Jobs)},
+			{"jobs", render.AtLeast(units.Group(q.Jobs), q.WaitingMore)},
 			{"unfinished", unfinished},
 			{"totals", render.Totals(q.Totals)},
 			{"results", q.ResultTopic},
@@ -133,7 +133,11 @@ func jobQueueList(env *app.Env) *cobra.Command {
 		}
 		columns := []string{"QUEUE", "STATE", "WAITING", "RUNNING", "SUCCEEDED", "DEAD LETTERED", "CANCELLED"}
 		return app.PrintList(s, queues, columns, func(q *wire.JobQueueStatus) []any {
-			return []any{q.Name, q.State, q.Waiting, q.Running, q.Succeeded, q.DeadLettered, q.Cancelled}
+			var waiting any = q.Waiting
+			if q.WaitingMore {
+				waiting = fmt.Sprint(q.Waiting, "+")
+			}
+			return []any{q.Name, q.State, waiting, q.Running, q.Succeeded, q.DeadLettered, q.Cancelled}
 		})
 	})
 }

@@ -57,6 +57,14 @@ func Plural(n uint64, what string) string {
 	return units.Group(n) + " " + what
 }
 
+// AtLeast puts "at least" before a count if the server has stopped counting.
+func AtLeast(count string, more bool) string {
+	if more {
+		return "at least " + count
+	}
+	return count
+}
+
 // Subject describes the topic or subscription that the arguments TOPIC [SUBSCRIPTION] name.
 func Subject(args ...string) string {
 	if len(args) == 1 {

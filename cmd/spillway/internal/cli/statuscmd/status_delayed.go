@@ -18,7 +18,8 @@ func delayedRows(t *client.Topic) [][2]any {
 	if t.Messages.Delayed == 0 {
 		return nil
 	}
-	return [][2]any{{"delayed", render.MessageCount(t.Messages.Delayed) + ", not counted below" + seeDelayed(t.Name)}}
+	count := render.AtLeast(render.MessageCount(t.Messages.Delayed), t.Messages.DelayedMore)
+	return [][2]any{{"delayed", count + ", not counted below" + seeDelayed(t.Name)}}
 }
 
 // notifyOfDelayedInTopic explains a subscription that looks empty. It ignores errors, because the token may not allow
@@ -28,7 +29,8 @@ func notifyOfDelayedInTopic(ctx context.Context, env *app.Env, s *app.Connection
 		return
 	}
 	if t, err := s.Client.GetTopic(ctx, sub.Topic); err == nil && t.Messages.Delayed > 0 {
-		env.Notify("topic %s also has %s%s", t.Name, render.Plural(t.Messages.Delayed, "delayed message"), seeDelayed(t.Name))
+		count := render.AtLeast(render.Plural(t.Messages.Delayed, "delayed message"), t.Messages.DelayedMore)
+		env.Notify("topic %s also has %s%s", t.Name, count, seeDelayed(t.Name))
 	}
 }
 
@@ -37,6 +39,7 @@ func notifyOfDelayedInOverview(env *app.Env, rows []wire.OverviewRow) {
 	byTopic := map[string]uint64{}
 	var total uint64
 	var largest string
+	var more bool
 	for i := range rows {
 		row := &rows[i]
 		if row.TopicDelayed == 0 || byTopic[row.Topic] > 0 {
@@ -44,11 +47,13 @@ func notifyOfDelayedInOverview(env *app.Env, rows []wire.OverviewRow) {
 		}
 		byTopic[row.Topic] = row.TopicDelayed
 		total += row.TopicDelayed
+		more = more || row.TopicDelayedMore
 		if row.TopicDelayed > byTopic[largest] {
 			largest = row.Topic
 		}
 	}
 	if total > 0 {
-		env.Notify("the counts omit %s in %s%s", render.Plural(total, "delayed message"), render.Plural(uint64(len(byTopic)), "topic"), seeDelayed(largest))
+		count := render.AtLeast(render.Plural(total, "delayed message"), more)
+		env.Notify("the counts omit %s in %s%s", count, render.Plural(uint64(len(byTopic)), "topic"), seeDelayed(largest))
 	}
 }

@@ -119,7 +119,9 @@ func progressRows(sub *client.Subscription) [][2]any {
 	st := sub.Status
 	rows := [][2]any{{"messages", StatusCounts(st)}}
 	rows = append(rows, deadLetterRows(sub)...)
-	if st.ResultBlocked != "" {
+	if st.ResultBlocked == wire.ResultStorageFull {
+		rows = append(rows, [2]any{"results refused", "the storage is full"})
+	} else if st.ResultBlocked != "" {
 		rows = append(rows, [2]any{"deliveries stopped", "the result topic is " + st.ResultBlocked})
 	}
 	if t := st.Totals; t != nil {

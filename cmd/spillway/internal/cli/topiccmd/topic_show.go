@@ -42,7 +42,8 @@ func describeTopic(t *client.Topic) *description {
 	} else {
 		d.addDetail("segments", segments)
 	}
-	d.add([2]any{"messages", fmt.Sprintf("%s stored, %s delayed, %s", units.Group(m.Stored), units.Group(m.Delayed), units.FormatBytes(float64(m.Bytes)))})
+	delayed := render.AtLeast(units.Group(m.Delayed), m.DelayedMore)
+	d.add([2]any{"messages", fmt.Sprintf("%s stored, %s delayed, %s", units.Group(m.Stored), delayed, units.FormatBytes(float64(m.Bytes)))})
 	d.addDetail("scaling", policyText(t.Scaling))
 	d.addDetail("delays", delays)
 	d.addSetting("default delay", render.Seconds(config.DefaultDelay), "")

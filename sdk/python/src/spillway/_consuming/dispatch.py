@@ -20,7 +20,7 @@ from .._handling.workers import StillRunningError, StoppedError, Workers, pause
 from .._jobs.jobs import JobReference
 from .._runtime import Wakeup, new_lock, start_thread, wait_blocking, wait_in_loop
 from .._telemetry.tracing import Telemetry
-from ..errors import SpillwayError, as_spillway_error, is_permanent
+from ..errors import SpillwayError, as_spillway_error, is_permanent, is_wait_refused
 from ..types import Json
 from .claim_size import ClaimSizer
 from .claims import Claimed, Claims, Poll
@@ -182,9 +182,12 @@ class Dispatcher:
                 error = as_spillway_error(cause)
                 if is_permanent(error):
                     raise
-                self._status.fail("claim", error)
-                if not self.stopping:
-                    log.warning("claim failed: %s (%s)", error, names_in(self._path))
+                if is_wait_refused(error):
+                    self._status.clear("claim")
+                else:
+                    self._status.fail("claim", error)
+                    if not self.stopping:
+                        log.warning("claim failed: %s (%s)", error, names_in(self._path))
                 schedule.record_failure(error.retry_after)
                 self._pause(schedule.pause)
             else:
