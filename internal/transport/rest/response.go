@@ -37,7 +37,9 @@ type responseWriter struct {
 	deadlines *deadlines
 	memory    reservation
 	requestID string
-	token     *Token // nil if the request has none, or needs none
+	// chunked is the request's body if its length is unknown.
+	chunked *countingBody
+	token   *Token // nil if the request has none, or needs none
 	// unauthenticated reports that the request's credentials were missing or wrong.
 	unauthenticated bool
 	// audit is nil unless the request's changes are logged.
@@ -71,6 +73,10 @@ func (rw *responseWriter) WriteHeader(status int) {
 	if !rw.started {
 		if rw.beforeSuccess != nil && status < http.StatusMultipleChoices {
 			rw.beforeSuccess(status)
+		}
+		// To reuse the connection, net/http would close an unread body of unknown length, which could then not be drained.
+		if status >= http.StatusBadRequest && rw.chunked != nil && !rw.chunked.ended {
+			rw.Header().Set("Connection", "close")
 		}
 		rw.started, rw.status = true, status
 		rw.compress(rw.firstWrite)

@@ -115,6 +115,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 		body.ReadCloser = r.Body
 	}
 	r.Body = body
+	if r.ContentLength < 0 && r.ProtoMajor == 1 {
+		rw.chunked = body
+	}
 	rw.Header().Set(wire.HeaderRequestID, rw.requestID)
 	if s.Deployment != "" {
 		rw.Header().Set(wire.HeaderDeployment, s.Deployment)
