@@ -42,7 +42,9 @@ func (p *waitPool) take(n, headroom int64) bool {
 // reserveWait reserves the memory of a request that names the given number of items. That includes its body, which leaves the
 // memory for bodies, so that waits cannot keep it from sends and acks.
 func (r *reservation) reserveWait(p *waitPool, items int, headroom int64) bool {
-	n := waitBytes + int64(items*waitItemBytes+len(r.request.RequestURI)) + max(r.request.ContentLength, r.body.held)
+	// A larger body that was read is held. A GET can declare any length, and send nothing.
+	body := max(min(r.request.ContentLength, unreservedBytes), r.body.held)
+	n := waitBytes + int64(items*waitItemBytes+len(r.request.RequestURI)) + body
 	if !p.take(n, headroom) {
 		return false
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -100,6 +101,11 @@ func TestEveryKindOfWaitIsBoundedByTheBudget(t *testing.T) {
 			{"records", getRequest("/v1/topics/idle/segments/" + string(idle.Open[0].ID) + "/records?wait=20"), 47, 429, refused},
 			{"segments", func() *http.Request { return postRequest("/v1/topics/idle/poll", poll) }, 46, 429, refused},
 			{"job", getRequest(videosTopic + "/jobs/" + id + "?wait=20"), 47, 429, refused},
+			{"job with a false length", func() *http.Request {
+				r := getRequest(videosTopic + "/jobs/" + id + "?wait=20")()
+				r.ContentLength = math.MaxInt64
+				return r
+			}, 37, 429, refused},
 			{"result", getRequest(results + id + source), 46, 429, refused},
 			{"jobs", getRequest(videosTopic + "/jobs/wait?wait=20&ids=" + id), 47, 200, `"retry_after":1}`},
 			{"many jobs", getRequest(videosTopic + "/jobs/wait?wait=20&ids=" + strings.Repeat(id+",", 200)), 11, 200, `"retry_after":1}`},
