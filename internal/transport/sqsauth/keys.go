@@ -39,6 +39,8 @@ type profile struct {
 	values map[string]string
 }
 
+var errNoKeys = errors.New("has no keys")
+
 // Parse parses keys in the format of AWS's credentials file, in which each profile also has rights with optional
 // prefixes, or grants such as "consume = orders, shop-*", or both. Errors start with source and the line number.
 func Parse(source, text string) (Keys, error) {
@@ -62,7 +64,7 @@ func Parse(source, text string) (Keys, error) {
 		}
 	}
 	if len(profiles) == 0 {
-		return nil, fmt.Errorf("%s: has no keys", source)
+		return nil, fmt.Errorf("%s: %w", source, errNoKeys)
 	}
 	keys := make(Keys)
 	for _, p := range profiles {

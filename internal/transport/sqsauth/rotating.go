@@ -2,6 +2,7 @@ package sqsauth
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -83,6 +84,9 @@ func (k *Rotating) current(ctx context.Context, age time.Duration) (_ Keys, usab
 		case err == nil:
 			k.keys, err = Parse("secret", text)
 			k.loaded = now
+			if errors.Is(err, errNoKeys) { // the last key was removed, which is as certain as any other removal
+				k.keys = Keys{}
+			}
 		case !queue.Retryable(err):
 			k.keys, k.loaded = nil, now
 		}

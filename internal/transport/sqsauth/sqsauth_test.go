@@ -186,3 +186,14 @@ func TestRotatingReloadsKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestSecretWithoutKeysIsKnownToHaveNone(t *testing.T) {
+	now := time.Unix(1_800_000_000, 0)
+	k := sqsauth.Rotating{
+		Load:  func(context.Context) (string, error) { return "# all removed", nil },
+		Clock: func() time.Time { return now }, Logger: slog.New(slog.DiscardHandler),
+	}
+	if keys, err := k.Since(t.Context(), now.Add(-time.Hour)); err != nil || len(keys) != 0 {
+		t.Errorf("got the keys %v and %v, want none and no error", keys, err)
+	}
+}
