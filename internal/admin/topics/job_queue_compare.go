@@ -45,17 +45,17 @@ func (n namedSetting) difference() string {
 // judge returns the verdict on a named setting of a queue that is not declared.
 func (h settingHistory) judge(have, want Setting, now queue.Millis) namedSetting {
 	n, current := namedSetting{have: have, want: want}, have.fingerprint()
-	isCurrent, isLastNamed, replaced := want.accepts(current), want.accepts(h.lastNamed(current)), h.lastReplaced(want.accepts)
-	isRecent := replaced != 0 && now.Sub(replaced) < keepReplacedOut
+	last := h.lastNamed(current)
+	isCurrent, isLastNamed, isRecent := want.accepts(current), slices.ContainsFunc(last, want.accepts), h.isRecent(want, now)
 	switch {
-	case isCurrent && (isLastNamed || isRecent):
+	case isCurrent && isLastNamed && (len(last) == 1 || isRecent):
 		n.verdict = inForce
 	case isCurrent:
 		n.verdict = toNote
 	case isLastNamed:
 		n.verdict, n.reason = kept, "an operator or a declaration has changed it"
 	case isRecent && want.FollowsCode:
-		until := replaced.Add(keepReplacedOut).Time().UTC().Format(time.RFC3339)
+		until := h.lastReplaced(want.accepts).Add(keepReplacedOut).Time().UTC().Format(time.RFC3339)
 		n.verdict, n.reason = kept, "that value was replaced, and is not applied again before "+until
 	case isRecent:
 		n.verdict, n.reason = kept, "that value was replaced"

@@ -49,17 +49,24 @@ func (s Setting) accepts(v record.SettingValue) bool {
 	return want == v
 }
 
-// indexOfNamed returns the index of the entry for the last named value of v's setting, or -1.
-func (h settingHistory) indexOfNamed(v record.SettingValue) int {
-	return slices.IndexFunc(h, func(p record.PastSetting) bool { return p.Setting == v.Setting && p.Replaced == 0 })
+// lastNamed returns the values that code has last named for a setting, given its current one. There are two after an operator has gone
+// back to the value of the previous release, until it is clear which release stays.
+func (h settingHistory) lastNamed(current record.SettingValue) (named []record.SettingValue) {
+	for _, p := range h {
+		if p.Setting == current.Setting && p.Replaced == 0 {
+			named = append(named, p.SettingValue)
+		}
+	}
+	if named == nil {
+		return []record.SettingValue{current}
+	}
+	return named
 }
 
-// lastNamed returns the value that code has last named for a setting, given its current one.
-func (h settingHistory) lastNamed(current record.SettingValue) record.SettingValue {
-	if i := h.indexOfNamed(current); i >= 0 {
-		return h[i].SettingValue
-	}
-	return current
+// isRecent reports whether the requested value was replaced within keepReplacedOut.
+func (h settingHistory) isRecent(want Setting, now queue.Millis) bool {
+	replaced := h.lastReplaced(want.accepts)
+	return replaced != 0 && now.Sub(replaced) < keepReplacedOut
 }
 
 // lastReplaced returns when a matching value was last replaced, or 0.
@@ -80,13 +87,14 @@ func (h *settingHistory) replace(v record.SettingValue, now queue.Millis) {
 	*h = append(*h, record.PastSetting{SettingValue: v, Replaced: now})
 }
 
-// setNamed notes the last named value of a setting that now has the value current.
-func (h *settingHistory) setNamed(named, current record.SettingValue) {
-	if i := h.indexOfNamed(current); i >= 0 {
-		*h = slices.Delete(*h, i, i+1)
+// setNamed notes the last named values of a setting that now has the value current.
+func (h *settingHistory) setNamed(named []record.SettingValue, current record.SettingValue) {
+	*h = slices.DeleteFunc(*h, func(p record.PastSetting) bool { return p.Setting == current.Setting && p.Replaced == 0 })
+	if len(named) == 1 && named[0] == current {
+		return
 	}
-	if named != current {
-		*h = append(*h, record.PastSetting{SettingValue: named})
+	for _, v := range named {
+		*h = append(*h, record.PastSetting{SettingValue: v})
 	}
 }
 
@@ -104,9 +112,15 @@ func noteSettings(topic *record.Topic, before, after []Setting, named []namedSet
 		case n < 0:
 		case h.judge(before[i], named[n].want, now).verdict != named[n].verdict:
 			return errSettingsChanged
+		case h.isRecent(named[n].want, now):
+			last = append(last, next)
 		default:
-			h.replace(last, now)
-			last = next
+			for _, v := range last {
+				if v != next {
+					h.replace(v, now)
+				}
+			}
+			last = []record.SettingValue{next}
 		}
 		if old != next {
 			h.replace(old, now)

@@ -121,10 +121,31 @@ func TestOperatorRollsASettingBackAtOnce(t *testing.T) {
 	f.start(perKey(2), "")
 	f.start(perKey(3), "")
 	f.Must(f.update(`{"max_in_flight_per_key":2}`))
+	f.start(perKey(2), "")
 	f.restart(perKey(2), "")
 	f.Advance(2 * day)
 	f.restart(perKey(3), byOperator)
 	f.wantPerKey(2)
+
+	// The release that was rolled back to is unchanged code too.
+	f.Must(f.update(`{"max_in_flight_per_key":7}`))
+	f.Advance(2 * day)
+	f.restart(perKey(2), byOperator)
+	f.wantPerKey(7)
+}
+
+func TestSettingCanRollForwardAfterARollback(t *testing.T) {
+	f := newQueues(t, system.Deps{})
+	f.start(perKey(2), "")
+	f.start(perKey(3), "")
+	f.Must(f.update(`{"max_in_flight_per_key":2}`))
+	f.start(perKey(2), "")
+	f.Advance(2 * day)
+	f.start(perKey(2), "")
+	f.restart(perKey(2), "")
+	f.Advance(2 * day)
+	f.start(perKey(3), "")
+	f.wantPerKey(3)
 }
 
 func TestLimitsRatesAndRetriesFollowTheCode(t *testing.T) {
