@@ -30,6 +30,8 @@ CONCURRENT_PACKAGES := /internal/(server|system|jobs(/compact)?|transport/(rest|
 CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/(produce|consume|catalog|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
 # The quick tests that `race` leaves to `race-all`. They repeat one path for each fault or for many megabytes, which is slow under the detector.
 REPETITIVE := (Each|Every)Step|^TestSnapshotIsDueOnlyIfItShortensARestore$$|^TestTextWithTooManyEscapesIsSentInBase64$$|^TestResponseEndsAtItsEncodedLimit$$
+# The smoke tests that `clients` leaves out, because each only repeats a part of the test without that suffix.
+CLIENT_SAMPLES := ^Test(PythonSDK|TypeScriptSDK|Scenarios)_Smoke$$
 # The packages that `race-all` leaves out, because the race detector would find nothing: they use one goroutine,
 # measure simulated time, or run programs that are built without it.
 NEVER_RACE := /tests/(compat|perf/(flood|floodsearch|latency|leader|compactor)|crash/soak|platform)$$|/(cost|lineage)$$|/tools/|/docs$$
@@ -242,7 +244,7 @@ arm64: ## run the smoke test and the suite rie for linux/arm64 under QEMU; Linux
 clients: need-node ## run the SDKs, SQS and SNS clients, and clients generated from docs/openapi.yaml against a server
 	@tools/clients
 	@tools/servers postgresql minio
-	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 30m $(TESTFLAGS) ./tests/external/clients
+	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 30m -skip '$(CLIENT_SAMPLES)' $(TESTFLAGS) ./tests/external/clients
 	@go test -tags clients -count=1 -run '^TestClientCommands$$' $(TESTFLAGS) ./docs
 
 .PHONY: sqs-more
