@@ -1408,8 +1408,8 @@ paths:
       tags: [consume]
       summary: Move a subscription to another position, to replay or skip messages.
       description: |
-        Earlier claims become invalid. A seek that would pass unfinished messages fails with `unfinished_messages`, unless it goes to `latest` or has `skip_unfinished`.
-        While jobs of an asynchronous trigger are running, every seek fails with `jobs_running`.
+        Live claims and their receipts stay valid. A seek that would pass unfinished messages fails with `unfinished_messages`, unless it goes to `latest` or has `skip_unfinished`.
+        It fails with `jobs_running` if the subscription tracks keys, and a segment has more than about 2,000 live claims.
       requestBody:
         required: true
         content:
@@ -2443,7 +2443,7 @@ components:
         - topic_not_empty # 409: The topic has stored or delayed messages, and was not deleted.
         - redrive_running # 409: A redrive with other settings is taking messages from the subscription.
         - unfinished_messages # 409: The seek would skip unfinished messages, and lacks skip_unfinished; nothing was changed.
-        - jobs_running # 409: Asynchronous jobs of the subscription are running, so it was not moved.
+        - jobs_running # 409: The subscription was not moved, because its live claims could not all be kept.
         - segment_sealed # 409: The segment has been split or merged; its successors take its messages.
         - segment_bounds # 409: The topic would have fewer segments than its minimum or more than its maximum.
         - claim_lost # 409: The claim behind the receipt has ended: the message was claimed again, released or dead-lettered.

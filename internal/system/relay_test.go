@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
@@ -172,6 +173,9 @@ func TestAChangeIsVisibleAtAnotherProcessWhenItReturns(t *testing.T) {
 					got, want := view(ctx, p.b), view(ctx, p.NewProcess())
 					if !reflect.DeepEqual(got, want) || reflect.DeepEqual(got, before) {
 						p.T.Errorf("the other process sees %+v, want %+v", got, want)
+					}
+					if name == "seek" { // it first waits until no process delivers
+						began = began.Add(catalog.CacheTTL)
 					}
 					if took := time.Since(began); took != wait {
 						p.T.Errorf("the change took %v of simulated time, want %v", took, wait)

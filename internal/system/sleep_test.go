@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/longpoll"
 	"github.com/spillway-mq/spillway/internal/core/ownership"
@@ -238,7 +239,7 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 			p.Must(p.a.Topics.Pause(ctx, "t", true))
 			return func() { p.Must(p.a.Topics.Pause(ctx, "t", false)) }
 		}},
-		"seek": {prepare: func(ctx context.Context, p *pair) func() {
+		"seek": {within: catalog.CacheTTL, prepare: func(ctx context.Context, p *pair) func() {
 			p.a.Ack("t", "w", hold(p, 0)...)
 			return func() { p.Must(p.a.Topics.Seek(ctx, "t", "w", topics.Start{Kind: topics.StartEarliest})) }
 		}},

@@ -164,6 +164,7 @@ func TestRunningHandlerHoldsItsKeyOnlyAgainstEarlierMessages(t *testing.T) {
 				produceBodies(t, c, nil, "a1", "a2")
 				var mu sync.Mutex
 				var started []string
+				var running client.Receipt
 				calls := func() string {
 					mu.Lock()
 					defer mu.Unlock()
@@ -174,6 +175,7 @@ func TestRunningHandlerHoldsItsKeyOnlyAgainstEarlierMessages(t *testing.T) {
 				_, stop := startConsumer(t, c, o, func(_ context.Context, m *client.Received) error {
 					mu.Lock()
 					started = append(started, string(m.Body))
+					running = m.Receipt
 					mu.Unlock()
 					if string(m.Body) == "a2" {
 						<-finish
@@ -182,6 +184,11 @@ func TestRunningHandlerHoldsItsKeyOnlyAgainstEarlierMessages(t *testing.T) {
 				})
 				defer stop()
 				time.Sleep(5 * time.Second)
+				mu.Lock()
+				receipts := []client.Receipt{running}
+				mu.Unlock()
+				_, err := c.Ack(t.Context(), "t", "s", receipts) // a seek would keep the claim
+				noError(t, err)
 				noError(t, c.SeekSkippingUnfinished(t.Context(), "t", "s", row.seekTo))
 				produceBodies(t, c, nil, "a3")
 				time.Sleep(time.Minute)

@@ -96,7 +96,7 @@ func (c *Client) ListSubscriptions(ctx context.Context, topic string) iter.Seq2[
 }
 
 // Seek moves a subscription back, to read messages again, or to Latest, to skip them all. Any other position fails with
-// ErrUnfinishedMessages if unfinished messages lie before it. While asynchronous jobs run, a seek fails with ErrJobsRunning.
+// ErrUnfinishedMessages if unfinished messages lie before it. Messages in flight keep their claims.
 //
 // With Latest, or a time that may not have passed yet, a lost response is ErrOutcomeUnknown: a retry would also skip messages
 // produced in the meantime.

@@ -49,6 +49,14 @@ func (s *scenario) jobQueue() {
 		step{Do: "GET " + queue + "/named?name=named&key=customer"}, step{Do: "GET " + queue + "/named?name=named"},
 	)
 
+	const replayed = "/v1/topics/replayed"
+	s.do("PUT "+replayed, "")
+	s.do("PUT "+replayed+"/subscriptions/busy", `{"visibility_timeout":40000,"max_in_flight_per_key":1}`)
+	s.do("POST "+replayed+"/messages", `{"messages":[{"key":"customer","body":"kept by a seek"}]}`)
+	kept := s.do("POST "+replayed+"/subscriptions/busy/claims", "{}").Messages[0].Receipt
+	s.do("POST "+replayed+"/subscriptions/busy/seek", `{"to":"latest"}`)
+	s.record(step{Do: "POST " + replayed + "/subscriptions/busy/extend", Body: fmt.Sprintf(`{"receipts":[%q],"visibility_timeout":60}`, kept)})
+
 	lookups := []step{{Do: "GET " + queue + "/job-queue"}}
 	for _, id := range ids {
 		lookups = append(lookups, step{Do: "GET " + queue + ".results/results/" + id + "?topic=renders&subscription=workers"})

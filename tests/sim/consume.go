@@ -143,6 +143,7 @@ func (l *workload) checkDelivery(o *op, d *logview.Delivery, req *consume.ClaimR
 		want := m.logs[d.Segment].msgs[id.Offset]
 		m.countCompressedRead("claims", id)
 		l.w.noteFate(claimedMessage{d.Claim, id.Offset}, fateDelivered)
+		m.checkDeliveryKept(claimedMessage{d.Claim, id.Offset})
 		m.checkDeliveredRates(claimedMessage{d.Claim, id.Offset})
 		switch {
 		case !got.sameBody(&want):
@@ -306,7 +307,7 @@ func (l *workload) settle(
 }
 
 // doneInAny reports whether a message is done in one of subs that has the name of the claim's subscription. A seek
-// invalidates older receipts, but acking a message that is done anyway is not an error.
+// invalidates the receipts of expired claims, but acking a message that is done anyway is not an error.
 func (l *workload) doneInAny(subs []*record.Subscription, h *heldClaim, r *queue.Receipt) bool {
 	for _, sub := range subs {
 		next, left := l.w.model.unfinished(record.CursorKey(sub.ID, r.Segment))

@@ -60,7 +60,7 @@ func (t *txn) checkDistributedKeys(c *cursorChange) {
 	for _, leaf := range t.m.cursorRecords(record.CursorKey(c.sub, c.seg)) {
 		for off := range offsetStates(leaf) {
 			switch {
-			case leaf.Leaf == "", log.msgs[off].key == "", t.m.mayBeGone(log, off, t.now.Add(tolerance)):
+			case leaf.Leaf == "", log.msgs[off].key == "", t.m.mayBeDropped(sub, log, off, t.now.Add(tolerance)):
 			case leaf.Chain() == "":
 				distributed = append(distributed, off)
 			default:

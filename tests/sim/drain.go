@@ -54,6 +54,7 @@ func (w *world) drain() {
 	time.Sleep(2 * time.Minute)
 	w.runUntilIdle()
 	w.instances = []*instance{w.newInstance()}
+	w.finishSeeks()
 	if w.frequent(Rates) {
 		w.load.shortenLongRates()
 	}
@@ -245,7 +246,7 @@ func (w *world) countUnfinished(topic string, sub *record.Subscription) int {
 		for i := range log.msgs {
 			off := queue.Offset(i)
 			_, undone := left[off]
-			if (undone || off >= next) && !w.model.mayBeGone(log, off, w.clients.now()) {
+			if (undone || off >= next) && !w.model.mayBeDropped(sub, log, off, w.clients.now()) {
 				n++
 			}
 		}

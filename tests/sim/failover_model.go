@@ -58,8 +58,9 @@ func (m *model) clone() *model {
 		order: slices.Clone(m.order), topics: maps.Clone(m.topics), subs: maps.Clone(m.subs), claims: maps.Clone(m.claims),
 		deadLettered: cloneValues(m.deadLettered, maps.Clone), fifoClaimed: maps.Clone(m.fifoClaimed),
 		compressed: maps.Clone(m.compressed), compressedIDs: slices.Clone(m.compressedIDs),
-		lineage: lineage{segments: maps.Clone(m.segments)},
-		reclaim: m.reclaim.clone(),
+		expiredAtSeek: m.expiredAtSeek,
+		lineage:       lineage{segments: maps.Clone(m.segments)},
+		reclaim:       m.reclaim.clone(),
 	}
 	c.sent = cloneValues(m.sent, func(original *sentMessage) *sentMessage {
 		s := *original

@@ -126,7 +126,7 @@ func (t *txn) unfinished(sub *record.Subscription, segs ...queue.SegmentID) map[
 		next, left := t.m.unfinishedOf(sub, id)
 		for i := range log.msgs {
 			off, msg := queue.Offset(i), &log.msgs[i]
-			if _, undone := left[off]; (undone || off >= next) && msg.key != "" && !filteredOut(sub, msg) && !t.m.mayBeGone(log, off, t.now) {
+			if _, undone := left[off]; (undone || off >= next) && msg.key != "" && !filteredOut(sub, msg) && !t.m.mayBeDropped(sub, log, off, t.now) {
 				byKey[msg.key] = append(byKey[msg.key], off)
 			}
 		}

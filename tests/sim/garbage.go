@@ -375,6 +375,11 @@ func (w *world) reclaimAll() {
 		}
 		return nil
 	}, nil)
+	if w.database != nil { // only the leader's visit schedules a retention pass for a topic that was empty in its last one
+		_ = w.runOp("visit", func(ctx context.Context, s *system.System) error {
+			return repacktest.RepackAll(ctx, s.Topics, s.Compact)
+		}, nil)
+	}
 	w.collectWithoutSweep()
 	rounds := 12
 	if w.streams != nil {

@@ -155,6 +155,8 @@ type model struct {
 	claims map[queue.ClaimID]claimOrigin
 	// acked holds the offsets that clients have attempted to ack, by claim.
 	acked map[queue.ClaimID]map[queue.Offset]bool
+	// expiredAtSeek holds the messages whose claims had expired when a seek began.
+	expiredAtSeek map[claimedMessage]bool
 	// lastAppend is the head's LastAppend from before the append that is being checked.
 	lastAppend queue.Millis
 	// deadLettered holds the offsets that were moved to a dead-letter topic, by cursor.
@@ -183,7 +185,8 @@ func newModel(w *world) *model {
 		claims: make(map[queue.ClaimID]claimOrigin), acked: make(map[queue.ClaimID]map[queue.Offset]bool),
 		deadLettered: make(map[meta.Key]map[queue.Offset]bool), reclaim: newReclaim(), lineage: newLineage(),
 		compressed: make(map[queue.MessageID]*compressedOrigin), operatorModel: newOperatorModel(),
-		rates: make(map[rateID]*rateHistory), undeliveredUses: make(map[claimedMessage][]rateUse), fifoClaimed: make(map[claimedByOp]bool),
+		expiredAtSeek: make(map[claimedMessage]bool),
+		rates:         make(map[rateID]*rateHistory), undeliveredUses: make(map[claimedMessage][]rateUse), fifoClaimed: make(map[claimedByOp]bool),
 	}
 }
 
@@ -261,12 +264,17 @@ func (m *model) checkChanges(all []change) {
 		case *record.Subscription:
 			if c.after != nil {
 				t.checkPosition(c)
+				t.checkSeekStep(c)
 				m.subs[rec.ID] = rec
 				m.noteRates(rec)
 			}
 		}
 	}
-	t.checkCursors()
+	if sub := t.pendingSeekOf(all); sub != nil {
+		t.checkHandOver(sub)
+	} else {
+		t.checkCursors()
+	}
 	t.checkLeafIndexes(all)
 	t.checkSegments(all)
 	t.checkMergeIntent()

@@ -68,7 +68,7 @@ func (m *model) stateOf(sub *record.Subscription, now queue.Millis) *subscriptio
 			offsets = append(offsets, off)
 		}
 		for _, off := range offsets {
-			state, dropped := left[off], m.mayBeGone(log, off, now) || filteredOut(sub, &log.msgs[off])
+			state, dropped := left[off], m.mayBeDropped(sub, log, off, now) || filteredOut(sub, &log.msgs[off])
 			if !dropped || state.inFlight(now) {
 				p.bySegment[seg] = append(p.bySegment[seg], unfinishedMessage{queue.MessageID{Segment: seg, Offset: off}, &log.msgs[off], state, dropped})
 			}

@@ -105,7 +105,7 @@ func (t *txn) gather(all *cursorChange, c *change) {
 // checkCursor checks which messages a cursor change claimed, and collects those that it finished.
 func (t *txn) checkCursor(c *cursorChange) {
 	fresh := &record.Cursor{Subscription: c.sub, Segment: c.seg}
-	log := t.m.logs[c.seg]
+	sub, log := t.m.subs[c.sub], t.m.logs[c.seg]
 	begin, end := queue.Offset(0), queue.Offset(0) // the offsets that were skipped or claimed for the first time
 	if c.root != nil {
 		after, ok := c.root.after.(*record.Cursor)
@@ -170,7 +170,7 @@ func (t *txn) checkCursor(c *cursorChange) {
 		if _, still := c.after[off]; still {
 			continue
 		}
-		f := finishedMsg{cursor: fresh, off: off, expired: t.m.mayBeGone(log, off, t.now) || filteredOut(t.m.subs[c.sub], &log.msgs[off])}
+		f := finishedMsg{cursor: fresh, off: off, expired: t.m.mayBeDropped(sub, log, off, t.now) || filteredOut(sub, &log.msgs[off])}
 		f.skipped = operator != nil && operator.req.Action == backlog.ActionSkip
 		if cl := c.before[off].claim; cl != nil {
 			f.claim = cl.ID
@@ -204,7 +204,7 @@ func (t *txn) checkKeyOrder(c *cursorChange) {
 	msgs, fifo := t.m.logs[c.seg].msgs, t.m.w.claimsAsFIFO(t.m.subs[c.sub].Name)
 	_, left := t.m.unfinished(record.CursorKey(c.sub, c.seg))
 	for _, off := range sortedKeys(left) {
-		if msgs[off].key != "" && !t.m.mayBeGone(t.m.logs[c.seg], off, t.now) {
+		if msgs[off].key != "" && !t.m.mayBeDropped(t.m.subs[c.sub], t.m.logs[c.seg], off, t.now) {
 			byKey[msgs[off].key] = append(byKey[msgs[off].key], off)
 		}
 	}

@@ -251,7 +251,7 @@ func (m *model) checkOperatorResponse(o *op, call *operatorCall, res *backlog.Pe
 
 // mustChange reports whether a call applied to a message during its whole duration.
 func (m *model) mustChange(call *operatorCall, p pendingMessage, now queue.Millis) bool {
-	if m.mayBeGone(m.logs[p.id.Segment], p.id.Offset, now) || filteredOut(call.sub, &m.logs[p.id.Segment].msgs[p.id.Offset]) {
+	if m.mayBeDropped(call.sub, m.logs[p.id.Segment], p.id.Offset, now) || filteredOut(call.sub, &m.logs[p.id.Segment].msgs[p.id.Offset]) {
 		return false
 	}
 	for _, state := range m.possibleStates(p, call.began, now) {

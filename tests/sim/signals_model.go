@@ -167,7 +167,7 @@ func (m *model) firstClaimableIn(sub *record.Subscription, log *segmentLog, now 
 	for i := range log.msgs {
 		off, msg := queue.Offset(i), &log.msgs[i]
 		state, pending := left[off]
-		if !pending && off < next || filteredOut(sub, msg) || m.mayBeGone(log, off, now) {
+		if !pending && off < next || filteredOut(sub, msg) || m.mayBeDropped(sub, log, off, now) || sub.Seek != nil {
 			continue
 		}
 		if state.deliverable(sub, now) && (!sub.TracksKeys() || !blocked[msg.key]) {

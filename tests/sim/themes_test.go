@@ -48,3 +48,12 @@ func TestSeedsLongCalls(t *testing.T) {
 func TestSeedsLongClaims(t *testing.T) {
 	runSeeds(t, Options{Often: []string{LongClaims}}, 2, "settles that make a leaf due earlier", "settles that make a chain due earlier")
 }
+
+// TestSeedsSeeks checks that a seek keeps every live claim that a client has received.
+func TestSeedsSeeks(t *testing.T) {
+	runSeeds(t, Options{Often: []string{"seek"}}, 2, "claims kept by a seek")
+}
+
+func TestSeedsSeeksWithKeys(t *testing.T) {
+	runSeeds(t, Options{Often: []string{"seek", Floods}}, 2, "claims kept by a seek")
+}

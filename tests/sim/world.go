@@ -158,6 +158,9 @@ func newReplica(m *model, records *memmeta.Store, objects *memblob.Store) *repli
 
 // world is the state of one run. Its methods are the scheduler.
 type world struct {
+	// skipsCacheWaits is set if an instance takes itself for the only one, and so does not wait until the others see its changes.
+	skipsCacheWaits bool
+
 	// replica changes only in a run with failovers or copies.
 	*replica
 
@@ -290,7 +293,8 @@ func (w *world) buildInstance(skew time.Duration, stores binding) *instance {
 	i := &instance{number: w.instanceCount, skew: skew, running: make(chan struct{}), binding: stores}
 	close(i.running)
 	w.instanceCount++
-	shared := w.opts.Streams || w.opts.Workload != "" || w.peers != nil || w.signals != nil || w.frequent(Rates) || w.distributes()
+	shared := w.opts.Streams || w.opts.Workload != "" || w.peers != nil || w.signals != nil || w.frequent(Rates) || w.distributes() ||
+		w.frequent("seek")
 	if m := w.opts.Mutation; m != nil && i.number > 0 {
 		skew, shared = skew+m.ClockAhead, shared && !m.Unshared
 	}
@@ -300,6 +304,7 @@ func (w *world) buildInstance(skew time.Duration, stores binding) *instance {
 		MaxCursorBytes: w.profile.cursorBytes, MinCompetitors: w.minCompetitors(), Profile: w.systemProfile(i, shared), Triggers: w.triggerHooks(i),
 		Router: w.peers.newRouter(i), Primary: i.primaryID(), Relay: w.newRelay(i), Reverts: w.revertQueue(i.pool),
 	}
+	w.skipsCacheWaits = w.skipsCacheWaits || !deps.Profile.Shared
 	if i.store != nil {
 		i.store.addGate(&deps)
 	}

@@ -22,6 +22,12 @@ func (s *Service) PurgeAndEdit(ctx context.Context, topic, subscription string, 
 	if err != nil {
 		return 0, err
 	}
+	if sub.Seek != nil { // a status would miss the claims that it has moved
+		if _, err := s.Topics.FinishSeek(ctx, m, sub); err != nil {
+			return 0, err
+		}
+		return s.PurgeAndEdit(ctx, topic, subscription, edit)
+	}
 	st, err := s.StatusOf(ctx, m, sub, StatusReads)
 	if err != nil {
 		return 0, err

@@ -32,6 +32,8 @@ type Catalog interface {
 
 // Topics is the part of *topics.Service that a Service uses.
 type Topics interface {
+	// FinishSeek completes the pending seek of a subscription.
+	FinishSeek(ctx context.Context, m *catalog.Map, sub *record.Subscription) (*record.Subscription, error)
 	// SkipAllAndEdit moves a subscription to the end of its topic, and SkipAllKeepingClaims does so without replacing its cursors.
 	SkipAllAndEdit(ctx context.Context, m *catalog.Map, subscription string, edit func(*record.SubscriptionConfig) error) error
 	SkipAllKeepingClaims(ctx context.Context, m *catalog.Map, subscription string, edit func(*record.SubscriptionConfig) error) error

@@ -25,33 +25,20 @@ func (s *Service) SkippedBy(ctx context.Context, m *catalog.Map, moved *record.S
 	return e.skippedBy(ctx, m.Subscriptions[moved.Name], moved)
 }
 
-// SeekCheck returns the precondition of a user's seek. It fails with CodeJobsRunning while asynchronous jobs run, because the seek
-// would forget their claims and start them again beside themselves. Unless maySkip is set, it fails with CodeUnfinishedMessages if
-// the seek would skip any.
+// CheckSkipsNothing is a topics.SeekCheck that fails with CodeUnfinishedMessages if the seek would skip any.
 //
 // A segment whose cursor is corrupt does not count, because a seek is the way to replace that cursor.
-func (s *Service) SeekCheck(maySkip bool) func(context.Context, *catalog.Map, *record.Subscription) error {
-	return func(ctx context.Context, m *catalog.Map, moved *record.Subscription) error {
-		sub := m.Subscriptions[moved.Name]
-		if maySkip && !sub.Trigger.IsAsync() {
-			return nil
-		}
-		e, err := s.count(ctx, m, sub, StatusReads)
-		switch {
-		case err != nil:
-			return err
-		case sub.Trigger.IsAsync() && e.Status.InFlight > 0:
-			return seekRefusal(sub, queue.CodeJobsRunning, "a seek would lose track of the subscription's running jobs (%d). "+
-				"Pause the subscription and wait for them, or release those that have died. To skip everything else, purge it", e.Status.InFlight)
-		case maySkip:
-			return nil
-		}
-		skipped, err := e.skippedBy(ctx, sub, moved)
-		if n := skipped.Ready + skipped.InFlight + skipped.Delayed; err == nil && n > 0 {
-			return e.unfinishedError(n, skipped.UpperBound)
-		}
+func (s *Service) CheckSkipsNothing(ctx context.Context, m *catalog.Map, moved *record.Subscription) error {
+	sub := m.Subscriptions[moved.Name]
+	e, err := s.count(ctx, m, sub, StatusReads)
+	if err != nil {
 		return err
 	}
+	skipped, err := e.skippedBy(ctx, sub, moved)
+	if n := skipped.Ready + skipped.InFlight + skipped.Delayed; err == nil && n > 0 {
+		return e.unfinishedError(n, skipped.UpperBound)
+	}
+	return err
 }
 
 func (e *Examination) unfinishedError(skipped uint64, upperBound bool) error {
@@ -62,12 +49,11 @@ func (e *Examination) unfinishedError(skipped uint64, upperBound bool) error {
 	if e.Status.HasOldest {
 		earlier = e.Now.Add(-e.Status.OldestAge).String()
 	}
-	return seekRefusal(e.sub, queue.CodeUnfinishedMessages, "the seek would skip unfinished messages (%s). To replay without losing them, "+
-		"seek to %s, or wait until they are finished. To give them up, set skip_unfinished", count, earlier)
-}
-
-func seekRefusal(sub *record.Subscription, code queue.Code, format string, args ...any) error {
-	return &queue.Error{Op: "seek subscription", Subject: sub.Name, Kind: queue.KindConflict, Code: code, Message: fmt.Sprintf(format, args...)}
+	return &queue.Error{
+		Op: "seek subscription", Subject: e.sub.Name, Kind: queue.KindConflict, Code: queue.CodeUnfinishedMessages,
+		Message: fmt.Sprintf("the seek would skip unfinished messages (%s). To replay without losing them, "+
+			"seek to %s, or wait until they are finished. To give them up, set skip_unfinished", count, earlier),
+	}
 }
 
 // skippedBy counts the messages of sub, which was examined, that lie before the position of moved.

@@ -16,7 +16,7 @@ var errAlreadyConfirmed = errors.New("the trigger is already confirmed")
 // It returns KindNotFound if the subscription no longer has that trigger.
 func (s *Service) ConfirmTrigger(ctx context.Context, topic, name string, confirmed *record.Trigger) error {
 	barrier := s.meta.Barrier()
-	_, err := s.seek(ctx, topic, name, Start{Kind: StartLatest}, newRound, func(sub *record.Subscription) error {
+	err := s.skipToEnd(ctx, topic, name, newRound, func(sub *record.Subscription) error {
 		switch t := sub.Trigger; {
 		case t == nil || t.ID != confirmed.ID || t.SNS.Endpoint != confirmed.SNS.Endpoint:
 			return catalog.NoSubscriptionError("confirm subscription", name)

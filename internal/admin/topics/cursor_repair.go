@@ -204,7 +204,7 @@ func (s *Service) commitRepair(ctx context.Context, m *catalog.Map, old *record.
 		cut := make(map[queue.SegmentID]queue.Offset)
 		maps.Copy(cut, sub.Cut)
 		maps.Copy(cut, plan.cut)
-		sub.ID, sub.Cut, sub.Drained = id, cut, nil
+		sub.ID, sub.Cut, sub.Drained, sub.Kept = id, cut, nil, nil
 		sub.Advisory = report.StoreIn(sub.Advisory)
 		return nil
 	}, ops...)

@@ -8,5 +8,5 @@
 //   - A topic and its first segments become visible in one transaction.
 //   - The heads of a deleted topic are sealed, so no commit to it is acknowledged.
 //
-// Seeking gives a subscription a new ID. Cursors and receipts of the old ID have no effect.
+// Seeking gives a subscription a new ID. Its live claims move to the cursors of that ID, and the old cursors have no effect.
 package topics

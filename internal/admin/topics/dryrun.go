@@ -47,12 +47,11 @@ func (s *Service) DryRunSeek(ctx context.Context, topic, name string, start Star
 		if m.Subscriptions[name] == nil {
 			return cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError("dry run", name))
 		}
-		cut, behind, err := s.resolveStart(ctx, m, start)
+		seek, err := s.resolveSeek(ctx, m, start)
 		if err != nil {
 			return err
 		}
-		moved = new(*m.Subscriptions[name])
-		s.reposition(moved, cut, behind)
+		moved = movedBy(m.Subscriptions[name], seek)
 		return nil
 	})
 	return m, moved, err

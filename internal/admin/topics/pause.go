@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -69,7 +68,7 @@ func (s *Service) PauseSubscription(ctx context.Context, topic, name string, pau
 // validated, so it is meant only for the state that the SQS API keeps there.
 func (s *Service) SkipAllAndEdit(ctx context.Context, m *catalog.Map, subscription string, edit func(*SubscriptionConfig) error) error {
 	editConfig := func(sub *record.Subscription) error { return runHook(edit, &sub.SubscriptionConfig) }
-	if _, err := s.seek(ctx, m.Name, subscription, Start{Kind: StartLatest}, sameRound, editConfig); err != nil {
+	if err := s.skipToEnd(ctx, m.Name, subscription, sameRound, editConfig); err != nil {
 		return err
 	}
 	return s.propagate(ctx, m)
@@ -100,7 +99,7 @@ func (s *Service) SkipAllKeepingClaims(ctx context.Context, m *catalog.Map, subs
 		for id, end := range ends {
 			cut[id] = max(cut[id], end)
 		}
-		sub.Cut = cut
+		sub.Cut, sub.Kept = cut, nil
 		return runHook(edit, &sub.SubscriptionConfig)
 	})
 	if err != nil {
@@ -119,7 +118,7 @@ func (s *Service) unpassedEnds(ctx context.Context, m *catalog.Map, name string)
 	if err := s.checkComplete(ctx, m); err != nil {
 		return nil, err
 	}
-	view, sub, err := m.ViewFor(ctx, m.Subscriptions[name])
+	view, segs, err := unpassedSegments(ctx, m, m.Subscriptions[name])
 	if err != nil {
 		return nil, err
 	}
@@ -132,9 +131,6 @@ func (s *Service) unpassedEnds(ctx context.Context, m *catalog.Map, name string)
 			Message: "the subscription is too many segments behind for a purge to keep its live claims; pause it, and purge it when no message is in flight",
 		}
 	}
-	segs := slices.DeleteFunc(slices.Clone(view.Segments), func(seg *record.Segment) bool {
-		return sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID)
-	})
 	heads, err := s.catalog.Heads(ctx, view, segs)
 	if err != nil {
 		return nil, err

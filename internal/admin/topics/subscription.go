@@ -3,7 +3,6 @@ package topics
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
@@ -212,84 +211,6 @@ func (s *Service) UpdateSubscriptionWith(
 	return sub, err
 }
 
-// Seek moves a subscription to start. The subscription gets a new ID, so claimed messages can be claimed again and old
-// receipts become invalid. Errors are as for UpdateSubscription.
-//
-// The position stays valid if the topic changes meanwhile. Segments created concurrently are read from their first
-// message and hold no earlier ones, and sealing a segment does not change its offsets.
-func (s *Service) Seek(ctx context.Context, topic, name string, start Start, checks ...SeekCheck) (*record.Subscription, error) {
-	sub, err := s.seek(ctx, topic, name, start, newRound, nil, checks...)
-	if err == nil {
-		s.awaitInvalidation(ctx)
-	}
-	return sub, err
-}
-
-// SeekCheck is a precondition of a seek, whose error is returned unchanged. Its arguments are like the results of DryRunSeek.
-type SeekCheck = func(ctx context.Context, m *catalog.Map, moved *record.Subscription) error
-
-// seek implements Seek, with an optional edit of the subscription.
-func (s *Service) seek(
-	ctx context.Context, topic, name string, start Start, round roundChange, edit func(*record.Subscription) error, checks ...SeekCheck,
-) (*record.Subscription, error) {
-	for range maxAttempts {
-		m, err := s.catalog.ReloadFor(ctx, topic, name)
-		if err != nil {
-			return nil, err
-		}
-		have := m.Subscriptions[name]
-		if have == nil {
-			return nil, cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError("seek subscription", name))
-		}
-		moved, ended := *have, queue.SubscriptionID("")
-		cut, behind, err := s.resolveStart(ctx, m, start)
-		if err == nil {
-			s.reposition(&moved, cut, behind)
-		}
-		if err == nil && round == newRound {
-			ended, err = have.Round.ID, s.beginRound(ctx, m, &moved)
-		}
-		if errors.Is(err, errTornRead) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		for _, check := range checks {
-			if err := check(ctx, m, &moved); err != nil {
-				return nil, err
-			}
-		}
-		// The same transaction makes the compactor remove the cursors of the old id.
-		call := subscriptionCall{op: "seek subscription", topic: topic, name: name, rewinds: start.Kind != StartLatest}
-		sub, err := s.changeSubscription(ctx, call, func(sub *record.Subscription) error {
-			if sub.ID != have.ID {
-				return errConcurrentSeek
-			}
-			sub.ID, sub.Cut, sub.Behind, sub.Drained = moved.ID, cut, behind, nil
-			if round == newRound {
-				sub.Round = moved.Round
-			}
-			return runHook(edit, sub)
-		}, s.removalOp(m.ID(), have.ID, ended))
-		if err == nil {
-			s.changed(m, sub)
-		}
-		if !errors.Is(err, errConcurrentSeek) {
-			return sub, err
-		}
-	}
-	return nil, catalog.ContentionError("seek subscription", name)
-}
-
-// reposition gives a subscription a result of resolveStart, and a new ID, which has no cursors yet.
-func (s *Service) reposition(sub *record.Subscription, cut map[queue.SegmentID]queue.Offset, behind queue.Epoch) {
-	sub.ID, sub.Cut, sub.Behind, sub.Drained = s.ids.Subscription(), cut, behind, nil
-}
-
-// errConcurrentSeek means that another call has moved the subscription since it was read.
-var errConcurrentSeek = errors.New("the subscription was moved by another request")
-
 // removeCursorsOp returns an op that has the compactor remove the cursors of a subscription ID.
 func (s *Service) removeCursorsOp(topic queue.TopicID, id queue.SubscriptionID) meta.Op {
 	return s.removalOp(topic, id, "")
@@ -370,6 +291,9 @@ func (s *Service) changeSubscriptionOf(
 		if err := change(&next); err != nil {
 			return nil, nil, err
 		}
+		if next.Seek != nil && next.MovedSince(old) { // the seek would undo the move
+			return nil, nil, catalog.ContentionError(call.op, call.name)
+		}
 		recordStarted(old, &next)
 		if followers, err = s.followWorkers(ctx, m, old, &next); err != nil {
 			return nil, nil, err
@@ -424,7 +348,7 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 				return nil, nil, catalog.NoSubscriptionError("delete subscription", name)
 			}
 			target = old
-			return nil, []meta.Op{s.removeSubscriptionOp(old)}, nil
+			return nil, append(s.abandonSeekOps(old), s.removeSubscriptionOp(old)), nil
 		})
 	if err == nil {
 		s.awaitInvalidation(ctx)

@@ -262,7 +262,7 @@ func TestSeekFindsTheOffsetOfAStart(t *testing.T) {
 				t.Errorf("cut %v, want %d: %v", got, c.want, err)
 			}
 			if got != nil && got.ID == sub.ID {
-				t.Error("Seek did not change the id, so old receipts remain valid")
+				t.Error("Seek did not change the id, so the old cursors still apply")
 			}
 		})
 	}

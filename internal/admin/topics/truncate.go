@@ -214,12 +214,12 @@ func (s *Service) planRestart(ctx context.Context, m *catalog.Map, restart Resta
 	sub.Modified = s.clock.Millis()
 	var removal []meta.Op
 	if !restart.KeepsClaims {
-		cut, behind, err := s.resolveStart(ctx, m, Start{Kind: StartLatest})
+		seek, err := s.resolveSeek(ctx, m, Start{Kind: StartLatest})
 		if err != nil {
 			return nil, nil, err
 		}
-		s.reposition(&sub, cut, behind)
-		removal = []meta.Op{s.removeCursorsOp(m.ID(), old.ID)}
+		sub = *movedBy(&sub, seek)
+		removal = append(s.abandonSeekOps(old), s.removeCursorsOp(m.ID(), old.ID))
 	}
 	recordStarted(old, &sub)
 	if err := runHook(restart.Edit, &sub.SubscriptionConfig); err != nil {

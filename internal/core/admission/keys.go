@@ -22,6 +22,8 @@ type KeyState struct {
 	Ahead int
 	// InAncestors counts, by key, the unfinished messages in the first cursor records of earlier segments.
 	InAncestors map[logview.KeyHash]int
+	// Kept counts, by key, further messages in flight, whose claims a seek has kept.
+	Kept map[logview.KeyHash]int
 	// Distributed has the keys of the messages in the cursor's distributed leaves.
 	Distributed map[queue.Offset]logview.KeyHash
 	// FirstOfKey selects at most one message of each key.
@@ -86,6 +88,9 @@ func LimitKeys(ctx context.Context, sc *cursors.Scanner, state KeyState) (*KeyRu
 		countsSelected: perKey > 0, isolatesRetries: ratelimit.MessagesPerOrderedKey(sub) > 0,
 	}
 	for key, n := range state.InAncestors {
+		r.countUnfinished(key, n)
+	}
+	for key, n := range state.Kept {
 		r.countUnfinished(key, n)
 	}
 	for _, key := range state.Distributed {

@@ -121,7 +121,7 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 
 	var missing []*receiptSet
 	for _, rs := range sets {
-		if rs.claimMissing {
+		if rs.claimMissing || rs.lostToSeek(ctx, topic, errs) {
 			missing = append(missing, rs)
 		}
 	}
@@ -407,12 +407,26 @@ func (rs *receiptSet) report(errs []error, settled []record.OffsetRange, err err
 	}
 }
 
+// lostToSeek reports whether a set has lost messages that a seek may have taken, although it has found a part of their claim.
+func (rs *receiptSet) lostToSeek(ctx context.Context, topic string, errs []error) bool {
+	if !slices.ContainsFunc(rs.positions, func(pos int) bool { return errs[pos] != nil && queue.CodeOf(errs[pos]) == queue.CodeClaimLost }) {
+		return false
+	}
+	_, sub, err := rs.s.Views.OpenSubscription(ctx, topic, rs.sub.Name) // a seek takes claims only once every cache has it
+	return err != nil || sub.Seek != nil || sub.ID != rs.sub.ID
+}
+
 // retarget handles sets whose claim the cursor does not have. Usually the claim has simply ended. But another process
 // may have moved or recreated the subscription, which changes its ID, and the cursor under the old ID then says nothing
 // about the claim. In that case retarget points the sets at the new ID and returns true. If it cannot reload the
 // subscription, it puts the error into errs.
 func (s *Service) retarget(ctx context.Context, topic, subscription string, sets []*receiptSet, errs []error) bool {
 	m, err := s.Catalog.Reload(ctx, topic)
+	if err == nil && m.Subscriptions[subscription] != nil && m.Subscriptions[subscription].Seek != nil { // it may have the claims
+		if _, err = s.Repairer.FinishSeek(ctx, m, m.Subscriptions[subscription]); err == nil {
+			m, err = s.Catalog.Reload(ctx, topic)
+		}
+	}
 	if err == nil && m.Subscriptions[subscription] == nil {
 		err = logview.MissingSubscription(m, subscription)
 	}
@@ -431,6 +445,9 @@ func (s *Service) retarget(ctx context.Context, topic, subscription string, sets
 	}
 	for _, rs := range sets {
 		rs.m, rs.sub = m, sub
+		if !rs.claimMissing { // the rest of the claim was settled before it moved
+			rs.confirmed, rs.ranges = rs.settled, rangeset.Subtract(rs.ranges, rs.settled)
+		}
 	}
 	return true
 }

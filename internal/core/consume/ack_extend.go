@@ -69,9 +69,13 @@ func (s *Service) setExpiry(
 	})
 }
 
-// notTruncated returns the part of ranges, in the set's segment, that no truncation or purge has dropped.
+// notTruncated returns the part of ranges, in the set's segment, that no truncation or purge has dropped. A seek past a running job
+// lets it continue.
 func (rs *receiptSet) notTruncated(ranges []record.OffsetRange) []record.OffsetRange {
-	start := max(rs.m.Topic.Start.At(rs.seg.ID, rs.seg.Epoch).Offset, rs.sub.Cut[rs.seg.ID])
+	start := rs.m.Topic.Start.At(rs.seg.ID, rs.seg.Epoch).Offset
+	if !rs.sub.Kept.MayBeIn(rs.seg.ID) {
+		start = max(start, rs.sub.Cut[rs.seg.ID])
+	}
 	if start == 0 {
 		return ranges
 	}

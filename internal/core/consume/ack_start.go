@@ -30,7 +30,7 @@ type StartRequest struct {
 }
 
 // Start moves each receipt's message from its live claim into a new one, with the same delivery count. The old receipt is then
-// invalid. A receipt fails with CodeClaimLost if its claim has expired or ended, was started with another token, or precedes a seek. The
+// invalid. A receipt fails with CodeClaimLost if its claim has expired or ended, or was started with another token. The
 // same goes for a cancelled job, which then leaves its claim.
 // The other errors are those of Renew. The cost is two reads and one update for each claim, and that of StartWatcher.OnStarted for a watched job.
 func (s *Service) Start(ctx context.Context, req StartRequest) ([]Renewed, error) {
@@ -118,8 +118,8 @@ func (rs *receiptSet) moveToClaim(ctx context.Context, to queue.ClaimID, visibil
 	return nil, nil, err
 }
 
-// subscriptionReplaced reports whether a seek or deletion has ended the set's subscription ID. It bypasses the cache, because a
-// dispatcher that has not seen the seek yet can still hand over a job, which would then run beside its delivery under the new ID.
+// subscriptionReplaced reports whether the set's subscription ID has ended. It bypasses the cache, because a
+// dispatcher that has not seen a deletion yet can still hand over a job, which would then run beside its delivery under the new ID.
 func (rs *receiptSet) subscriptionReplaced(ctx context.Context) (bool, error) {
 	stored, _, err := meta.Fetch[*record.Subscription](ctx, rs.s.Meta, record.SubscriptionKey(rs.m.ID(), rs.sub.Name))
 	if queue.Is(err, queue.KindNotFound) {

@@ -27,6 +27,8 @@ type cursorCache struct {
 	remoteWrites lru.Cache[queue.TopicID, time.Time]
 	// callGroups has the group that the next forwarded claim of each subscription joins.
 	callGroups lru.Cache[queue.SubscriptionID, *callGroup]
+	// kept has the messages of each subscription that a seek has kept in their claims. They only become fewer.
+	kept lru.Cache[queue.SubscriptionID, []keptMessage]
 	// turns counts the turns of each choice, with Deps.Repeatable.
 	turns lru.Cache[turnKey, int]
 }
@@ -40,7 +42,8 @@ func newCursorCache() *cursorCache {
 	remoteWrites := lru.New[queue.TopicID, time.Time](logview.MaxCacheEntries)
 	turns := lru.New[turnKey, int](logview.MaxCacheEntries)
 	callGroups := lru.New[queue.SubscriptionID, *callGroup](maxCallGroups)
-	return &cursorCache{leaves, leafCounts, leavesFirst, behind, emptyAt, remoteWrites, callGroups, turns}
+	kept := lru.New[queue.SubscriptionID, []keptMessage](logview.MaxCacheEntries)
+	return &cursorCache{leaves, leafCounts, leavesFirst, behind, emptyAt, remoteWrites, callGroups, kept, turns}
 }
 
 // noteLeaves records the Leaves of a cursor's first record, and returns the latest known value with the highest End.

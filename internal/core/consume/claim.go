@@ -35,6 +35,18 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 		return Claimed{}, err
 	}
 	result, err := poll.run(ctx)
+
+	// Seeks: one that has begun meanwhile may have missed the claims, which must then reach no consumer.
+	for err == nil {
+		reverted, checkErr := poll.revertIfMoved(ctx, &result)
+		if checkErr != nil {
+			return Claimed{}, checkErr
+		}
+		if !reverted {
+			break
+		}
+		result, err = poll.run(ctx)
+	}
 	result.Settings = poll.sub
 	if len(result.Acked) > 0 && poll.sub != nil {
 		s.reportJobsEnded(ctx, poll.m, poll.sub, result.Acked, false)
@@ -115,6 +127,12 @@ func (p *longPoll) attempt(ctx context.Context) (*claimPass, []logview.Delivery,
 
 // scanTopic claims from the segments that the subscription may read.
 func (c *claimPass) scanTopic(ctx context.Context) {
+	// Seeks: nothing is claimed while the live claims move to new cursors.
+	if c.sub.Seek != nil {
+		c.awaitSeek(ctx)
+		return
+	}
+
 	// Rate limits and pauses: while no message may be delivered, the pass reads nothing.
 	if c.sub.HasRateLimit() {
 		c.noteRateLimit(c.s.Rates.EmptyUntil(c.sub, ratelimit.Total, c.now))
@@ -152,6 +170,7 @@ func (c *claimPass) scanTopic(ctx context.Context) {
 			}
 		}
 
+		c.forgetKept(ctx)
 		if more := c.recordDrained(ctx); !more {
 			return
 		}

@@ -103,6 +103,10 @@ func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState,
 		Ahead: p.attempt.ahead, InAncestors: p.attempt.ancestors.keys, FIFO: p.pass.req.isFIFO(p.sub),
 		FirstOfKey: p.pass.distributes || p.startsAtOnce && p.sub.OrderedByKey(),
 	}
+	var err error
+	if state.Kept, err = p.keptKeys(ctx); err != nil {
+		return state, err
+	}
 	if o.quota != nil {
 		return state, nil // the groups of a quota are known to have nothing in leaves that blocks them
 	}

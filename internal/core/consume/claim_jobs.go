@@ -27,7 +27,11 @@ func (c *claimPass) checkJobs(ctx context.Context) error {
 		return nil
 	}
 	records := c.jobRecords()
-	if err := c.s.Cursors.ReadJobRecords(ctx, records); err != nil {
+	err := c.s.Cursors.ReadJobRecords(ctx, records)
+	if err == nil && c.sub.Kept != nil {
+		err = c.endRetriedJobs(ctx)
+	}
+	if err != nil {
 		c.s.revertClaims(ctx, c.claims)
 		c.claims = nil
 		return err
@@ -51,8 +55,7 @@ func (c *claimPass) checkJobs(ctx context.Context) error {
 		return nil
 	}
 	c.claims = slices.DeleteFunc(c.claims, func(pc plannedClaim) bool { return len(pc.runs) == 0 })
-	err := c.endMarked(ctx, marked, records)
-	if err == nil {
+	if err = c.endMarked(ctx, marked, records); err == nil {
 		c.leaveUnfinished()
 		return nil
 	}
@@ -131,12 +134,10 @@ func (pc *plannedClaim) markedIn(records *cursors.JobRecords) (marked []record.O
 
 // endMarked takes claimed jobs out of their cursors. It confirms the cancels that are only requested, because their requests may have stopped.
 func (c *claimPass) endMarked(ctx context.Context, marked []plannedClaim, records *cursors.JobRecords) error {
-	var receipts []queue.Receipt
 	for i := range marked {
 		pc := &marked[i]
 		var requested []*cursors.JobCancel
 		for _, part := range pc.claim.Parts {
-			receipts = append(receipts, queue.Receipt{Segment: pc.seg.ID, Claim: pc.claim.ID, Lo: part.Lo, Hi: part.Hi})
 			for off := part.Lo; off < part.Hi; off++ {
 				if !records.Marks(queue.MessageID{Segment: pc.seg.ID, Offset: off}).IsCancelled(off) {
 					requested = append(requested, &cursors.JobCancel{Offset: off, Undelivered: pc.claim.ID})
@@ -146,6 +147,17 @@ func (c *claimPass) endMarked(ctx context.Context, marked []plannedClaim, record
 		// A job for which this comes too late has been purged, and may end as well.
 		if err := c.s.Cursors.Cancel(ctx, cursors.LeafSearch{Map: pc.m, Subscription: pc.sub, Segment: pc.seg}, requested...); err != nil {
 			return err
+		}
+	}
+	return c.endUnrecorded(ctx, marked)
+}
+
+// endUnrecorded takes claimed jobs out of their cursors, without an outcome in the totals or the job index.
+func (c *claimPass) endUnrecorded(ctx context.Context, claims []plannedClaim) error {
+	var receipts []queue.Receipt
+	for i := range claims {
+		for _, part := range claims[i].claim.Parts {
+			receipts = append(receipts, queue.Receipt{Segment: claims[i].seg.ID, Claim: claims[i].claim.ID, Lo: part.Lo, Hi: part.Hi})
 		}
 	}
 	sets, errs, err := c.s.receiptSets(ctx, c.m, c.sub, receipts)

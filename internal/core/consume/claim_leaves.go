@@ -341,8 +341,9 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 	if len(d.items) == 0 && (d.leaf == nil || !g.hasAcksFor(d.leaf) && g.sub.OrderedByKey()) {
 		return nil // only an ack has led here, and its message is elsewhere
 	}
-	// claimChain also checks the ancestors, and indexes what piggybacked acks unblock.
-	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.ownsChains() || g.openedEarly(turn.seg) || d.leaf != nil && g.hasAcksFor(d.leaf)) {
+	// claimChain also handles the chains that other segments block, and indexes what piggybacked acks unblock.
+	mayBeBlocked := g.sub.Kept != nil || g.openedEarly(turn.seg)
+	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.ownsChains() || mayBeBlocked || d.leaf != nil && g.hasAcksFor(d.leaf)) {
 		return b.claimChain(ctx, d)
 	}
 	if err := b.writeClaims(ctx); err != nil { // otherwise this leaf's update would take the tokens of the staged claims

@@ -143,8 +143,11 @@ type claimPass struct {
 	skipsAll bool
 	maxSkips int
 	contention
-	// superseded is set if a repair has revealed that the subscription was moved.
+	// superseded is set if the pass has moved the subscription, or a repair has revealed that it was moved.
 	superseded bool
+	// kept has the result of readKept, once hasReadKept is set. forgotKept keeps forgetKept from a second attempt.
+	kept                    []keptMessage
+	hasReadKept, forgotKept bool
 }
 
 func (s *Service) newClaimPass(req *claimRequest, m *catalog.Map, sub *record.Subscription, acks *piggybackedAcks) *claimPass {

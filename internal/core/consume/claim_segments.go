@@ -275,7 +275,7 @@ func (c *claimPass) writeDrained(ctx context.Context, found []queue.SegmentID) (
 // atEnd reports whether the pass has found that its subscription will never get another message.
 func (c *claimPass) atEnd(ctx context.Context) bool {
 	undrained := func(seg *record.Segment) bool { return !c.drained[seg.ID] && !c.s.Cursors.IsDrained(c.sub, seg) }
-	if !logview.IsSealed(c.m) || c.m.Partial() || slices.ContainsFunc(c.m.Segments, undrained) {
+	if c.sub.Seek != nil || !logview.IsSealed(c.m) || c.m.Partial() || slices.ContainsFunc(c.m.Segments, undrained) {
 		return false
 	}
 	// Consumers stop at the end, so it must not be the end of a topic that a link has just switched away from. The pass

@@ -53,7 +53,8 @@ func (s *TriggerService) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admi
 	pass := s.newClaimPass(&req, m, sub, nil)
 	now := pass.now
 	segs := s.Cursors.UndrainedSegments(m, sub)
-	if len(segs) != 1 || m.IsView() || pass.paused() || sub.HasRateLimit() || m.Topic.NeedsPromotion(now) || !pass.checkResultTopic(ctx) {
+	isHeld := pass.paused() || sub.Seek != nil
+	if len(segs) != 1 || m.IsView() || isHeld || sub.HasRateLimit() || m.Topic.NeedsPromotion(now) || !pass.checkResultTopic(ctx) {
 		return declined, nil
 	}
 	turn := &segmentTurn{seg: segs[0]}

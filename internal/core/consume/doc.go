@@ -40,6 +40,8 @@
 // A job queue's claims and receipts meet cancels in claim_jobs.go and ack_cancelled.go. Its claims make one more read, or one for
 // each meta.MaxGetKeys redeliveries.
 //
+// claim_seek.go holds claims during a seek, and counts the claims that it has kept against their keys.
+//
 // Pitfall: with ordering by key, the messages of a key that a plan selects must always be that key's first unfinished
 // ones. The conditional update does not detect a message that was left out.
 //

@@ -33,6 +33,9 @@ func (s *Service) Forecast(ctx context.Context, m *catalog.Map, sub *record.Subs
 	}
 	pass := s.newClaimPass(&claimRequest{limits: cursors.Budget{MessagesLeft: 1}}, m, sub, nil)
 	dueNow := Forecast{Due: pass.now}
+	if sub.Seek != nil { // a claim may have to finish it
+		return dueNow, nil
+	}
 	unfinished, err := parallel.Map(s.Cursors.UndrainedSegments(m, sub), func(seg *record.Segment) (*segmentTurn, error) {
 		return pass.readUnfinished(ctx, seg)
 	})

@@ -80,28 +80,28 @@ func isPermanent(err error) bool {
 	return slices.Contains([]queue.Kind{queue.KindNotFound, queue.KindInvalid, queue.KindCorrupt}, queue.KindOf(err))
 }
 
-// subscriptionRef identifies a subscription across renames and failovers.
+// subscriptionRef identifies a subscription across renames, seeks and failovers.
 type subscriptionRef struct {
 	topicName, name string
 	topic           queue.TopicID
-	id              queue.SubscriptionID
+	created         queue.Millis
 }
 
 func refTo(m *catalog.Map, sub *record.Subscription) subscriptionRef {
-	return subscriptionRef{topicName: m.Name, name: sub.Name, topic: m.ID(), id: sub.ID}
+	return subscriptionRef{topicName: m.Name, name: sub.Name, topic: m.ID(), created: sub.Created}
 }
 
-// open returns NotFound if the subscription has been deleted or moved, which ends its claims.
+// open returns NotFound if the subscription has been deleted, which ends its claims.
 func (r subscriptionRef) open(ctx context.Context, s *Service) (*catalog.Map, *record.Subscription, error) {
 	m, sub, err := s.Views.OpenSubscription(ctx, r.topicName, r.name)
-	if err == nil && sub.ID == r.id || err != nil && !queue.Is(err, queue.KindNotFound) {
+	if err == nil && m.ID() == r.topic && sub.Created == r.created || err != nil && !queue.Is(err, queue.KindNotFound) {
 		return m, sub, err
 	}
 	if m, err = s.Catalog.OpenID(ctx, r.topicName, r.topic); err != nil {
 		return nil, nil, err
 	}
 	sub = m.Subscriptions[r.name]
-	if sub == nil || sub.ID != r.id {
+	if sub == nil || sub.Created != r.created {
 		return nil, nil, logview.MissingSubscription(m, r.name)
 	}
 	return m, sub, nil
@@ -207,7 +207,8 @@ func (r *claimRevert) attempt(ctx context.Context, s *Service) (pending bool, _ 
 	if err != nil || seg == nil {
 		return false, err
 	}
-	if r.unconfirmed != nil { // before the release: a write that arrived between the two would otherwise be missed
+	// Before the release: a write that arrived between the two would otherwise be missed. After a seek, it can only reach the old cursor.
+	if r.unconfirmed != nil && r.unconfirmed.Subscription == sub.ID {
 		cur, err := s.Cursors.Read(ctx, r.unconfirmed.Target())
 		if err != nil {
 			return false, err

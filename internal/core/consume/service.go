@@ -39,8 +39,10 @@ type Catalog interface {
 	UpdateAdvisory(ctx context.Context, m *catalog.Map, sub *record.Subscription, change func(record.Advisory) (record.Advisory, error)) error
 }
 
-// Repairer repairs cursors. A repair is a seek, so *topics.Service implements it, not the catalog.
+// Repairer repairs cursors, which is a seek, and finishes seeks. *topics.Service implements it.
 type Repairer interface {
+	// FinishSeek completes the pending seek of a subscription.
+	FinishSeek(ctx context.Context, m *catalog.Map, sub *record.Subscription) (*record.Subscription, error)
 	// RepairCursors moves a subscription back if it is beyond the end of the suspect segment.
 	RepairCursors(ctx context.Context, m *catalog.Map, sub *record.Subscription, suspect *record.Segment) (record.RepairResult, error)
 }

@@ -203,8 +203,18 @@ func (c *blockCancel) writeMarks(ctx context.Context, next *record.CancelMarks) 
 }
 
 // locate returns a cursor record, and the pending jobs that it has not finished, in offset order. If the record is nil, the jobs have
-// left the subscription instead.
-func (c *blockCancel) locate(ctx context.Context) (_ *record.Cursor, jobs []*JobCancel, _ error) {
+// left the subscription instead. It fails while a seek has the claim of one of them, whose handler would not learn of the cancel.
+func (c *blockCancel) locate(ctx context.Context) (*record.Cursor, []*JobCancel, error) {
+	cur, jobs, err := c.findRecord(ctx)
+	if cur != nil && slices.ContainsFunc(jobs, func(job *JobCancel) bool { return cur.HasHandedOver(job.Offset) }) {
+		return nil, nil, &queue.Error{
+			Op: "cancel", Subject: c.at.Subscription.Name, Kind: queue.KindThrottled, RetryAfter: time.Second, Message: "a seek is under way",
+		}
+	}
+	return cur, jobs, err
+}
+
+func (c *blockCancel) findRecord(ctx context.Context) (_ *record.Cursor, jobs []*JobCancel, _ error) {
 	first, err := c.readFirstRecord(ctx)
 	if err != nil {
 		return nil, nil, err

@@ -51,6 +51,7 @@ func TestNextAttemptGetsTheLastProgress(t *testing.T) {
 				jobs := append(f.claim(4), f.claim(4)...)
 				f.want("progress", progressOf(jobs), `[- "\u00e9\ud83d\ude00" - 3]`)
 				f.want("a report of the first attempt", []string{f.report(r[3], "4"), string(f.job(ids[3]).Progress)}, "[claim_lost 3]")
+				f.Advance(time.Minute) // a seek would keep the claims
 				f.seek()
 				f.want("progress after a seek", progressOf(f.claim(4)), "[- - - -]")
 			})

@@ -202,7 +202,8 @@ func (q *query) readCursor(ctx context.Context, index *snapshot) (Outcome, error
 	}
 	// A record from before a seek still applies unless the job has run again.
 	inRound := seg != nil && !q.sub.StartsAfter(seg) && q.job.Offset >= q.sub.Cut[seg.ID]
-	ranAgain := inRound && status.State == backlog.MessageFinished
+	// A replay ends a job's earlier message without a record if the job's retry was running.
+	ranAgain := inRound && status.State == backlog.MessageFinished && (!q.sub.JobQueue || !index.wasRedriven())
 	switch {
 	case index.rec != nil && !ranAgain:
 		return q.outcomeIn(ctx, index)

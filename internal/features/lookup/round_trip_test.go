@@ -210,8 +210,8 @@ func TestWaitAfterASeekElsewhereGetsTheNewResult(t *testing.T) {
 	})
 }
 
-// A worker that has not heard of the seek ends the job in the old round, and without a record. It is pending in the new one.
-func TestWaitOutlastsAPlainAckFromBeforeASeek(t *testing.T) {
+// A worker that has not heard of the seek ends the job in the new round, and without a record.
+func TestWaitEndsWithAPlainAckOfAJobThatASeekHasKept(t *testing.T) {
 	runWith(t, system.Deps{Profile: system.PostgreSQL()}, func(f *fixture) {
 		id := f.send(numbered(1, nil)...)[0]
 		job := f.claim(1)[0]
@@ -219,7 +219,7 @@ func TestWaitOutlastsAPlainAckFromBeforeASeek(t *testing.T) {
 			f.Must(f.NewProcess().Topics.Seek(f.t.Context(), f.jobs, worker, topics.Start{Kind: topics.StartEarliest}))
 			f.Ack(f.jobs, worker, job.Receipt)
 		})
-		if out.State != wire.JobPending || late != queue.MaxWait {
+		if out.State != wire.JobFinished || late > time.Second {
 			f.t.Errorf("got %q after %v", describe(out), late)
 		}
 	})

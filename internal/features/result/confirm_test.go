@@ -240,3 +240,13 @@ func TestRepeatSeesTheWholeTransaction(t *testing.T) {
 		f.Must(f.ack(f.NewProcess(testsys.WithMeta(&laggingHead{f.Meta, &old})), r))
 	})
 }
+
+func TestUploadOutlastsASeek(t *testing.T) {
+	withAndWithoutLookup(t, func(f *fixture, _ bool) {
+		f.send("a")
+		r := f.work(1)[0]
+		f.upload(&r)
+		f.Must(f.Topics.Seek(f.t.Context(), jobs, sub, topics.Start{}))
+		f.Must(f.ack(f.NewProcess(), r))
+	})
+}

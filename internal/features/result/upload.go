@@ -1,6 +1,7 @@
 package result
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -97,9 +98,10 @@ func (s *Service) RepeatUpload(
 	return nil, err
 }
 
-// uploadOwner ties an upload to one job of one subscription. It omits the claim, which changes when an asynchronous job starts.
+// uploadOwner ties an upload to one job of one subscription. It omits the claim, which changes when an asynchronous job starts,
+// and outlasts a seek that keeps the claim.
 func uploadOwner(sub *record.Subscription, job queue.MessageID) string {
 	const ownerBytes = 12
-	sum := sha256.Sum256([]byte(string(sub.ID) + " " + job.String()))
+	sum := sha256.Sum256([]byte(string(cmp.Or(sub.FirstID, sub.ID)) + " " + job.String()))
 	return hex.EncodeToString(sum[:ownerBytes])
 }

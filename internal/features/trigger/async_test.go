@@ -460,3 +460,19 @@ func TestReleasedJobOfAQueueWaitsForTheVisibilityTimeout(t *testing.T) {
 		j.wantOpen("after the timeout", sec, 1)
 	})
 }
+
+func TestJobsHoldTheConcurrencyThroughASeek(t *testing.T) {
+	inBothRunners(t, setup{trigger: asyncTrigger(2)}, func(j *jobTarget) {
+		j.send(3)
+		j.wantOpen("a backlog", 5*sec, 2)
+		j.ack(j.start(j.take(0).Receipt, "token").Receipt)
+		j.wantOpen("after an ack", 5*sec, 2)
+		j.Must(j.Topics.Seek(j.ctx, "t", "s", topics.Start{}))
+		j.wantOpen("after the seek", 10*sec, 2)
+		for i, open := range []int{2, 1, 0} {
+			j.ack(j.start(j.take(0).Receipt, "token").Receipt)
+			j.wantOpen(fmt.Sprint("after ack ", i), 5*sec, open)
+		}
+		j.locked(func() { j.want("jobs", j.accepted, 4) })
+	})
+}

@@ -105,7 +105,7 @@ func (c *caller) isGone(m *Message, now queue.Millis) bool {
 // dropStale releases the messages of a job that must no longer be delivered, and reports whether any are left. The next
 // claim discards and counts them like any others. They stay hidden briefly, in case that claim uses an older head.
 func (c *caller) dropStale(ctx context.Context, j *job, now queue.Millis) bool {
-	if j.subscription != c.view.sub.ID { // a seek or purge has given the subscription a new ID
+	if j.subscription != c.view.sub.ID || c.view.sub.Seek != nil { // a seek or purge may have missed the claims
 		c.settler.undo(ctx, j)
 		j.messages = nil
 	}

@@ -200,6 +200,9 @@ func (r *removalPass) run(ctx context.Context) error {
 		ids = ids[:0]
 		for _, sub := range subs {
 			ids, rounds = append(ids, sub.ID), append(rounds, sub.Round.ID)
+			if sub.Seek != nil {
+				ids = append(ids, sub.Seek.ID)
+			}
 		}
 	}
 	all, err := r.withInherited(ctx, segments)

@@ -103,6 +103,12 @@ func (n *renamer) subscription(original *record.Subscription, now queue.Millis) 
 	if sub.CountsJobs() {
 		sub.Round.ID = n.subscriptionID(sub.Round.ID)
 	}
+	sub.FirstID, sub.Kept = "", nil
+	if sub.Seek != nil { // the old cursors lack the claims that it has moved, so it has to be finished
+		seek := *sub.Seek
+		seek.ID, seek.Cut = n.subscriptionID(seek.ID), renameKeys(n, seek.Cut)
+		sub.Seek = &seek
+	}
 	sub.Paused = true
 	sub.Modified = max(now, sub.Modified)
 	sub.Advisory = record.Advisory{} // the history of the diagnosis; the codec stores the AdvisorySettings again

@@ -74,7 +74,7 @@ func (s *server) dryRunSubscription(c *requestContext, in *wire.SubscriptionChan
 		return renameField(err, "start", "to")
 	}
 	if in.Seek != nil { // unfinished messages are no error here, because the answer counts them
-		if err := s.sys.Backlog.SeekCheck(true)(c.Context(), m, moved); err != nil {
+		if err := s.sys.Topics.CheckClaimsFit(c.Context(), m, moved); err != nil {
 			return err
 		}
 	}
@@ -85,6 +85,13 @@ func (s *server) dryRunSubscription(c *requestContext, in *wire.SubscriptionChan
 	after, err := s.sys.Backlog.StatusOf(c.Context(), m, moved, backlog.StatusReads)
 	if err != nil {
 		return err
+	}
+	if in.Seek != nil { // the messages in flight keep their claims
+		now, err := s.sys.Backlog.StatusOf(c.Context(), m, m.Subscriptions[moved.Name], backlog.StatusReads)
+		if err != nil {
+			return err
+		}
+		after.Ready -= min(after.Ready, now.InFlight-min(now.InFlight, skipped.InFlight))
 	}
 	out := wire.SubscriptionEffect{
 		Skipped: skipped.Ready + skipped.InFlight + skipped.Delayed, InFlight: skipped.InFlight, Delayed: skipped.Delayed,

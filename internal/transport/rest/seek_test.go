@@ -47,7 +47,7 @@ func TestSeekPassesWhatAFilterExcludes(t *testing.T) {
 	a.wantFailure(t, "POST", billing+"/seek", `{"to":2}`, queue.CodeUnfinishedMessages, "")
 }
 
-func TestSeekWaitsForAsynchronousJobs(t *testing.T) {
+func TestSeekKeepsAsynchronousJobs(t *testing.T) {
 	a := newAPI(t)
 	a.produce(t, `{}`)
 	receipt := a.claim(t, `{}`)[0].Receipt
@@ -57,11 +57,15 @@ func TestSeekWaitsForAsynchronousJobs(t *testing.T) {
 		return &async
 	}))
 	for _, body := range []string{`{"to":"earliest"}`, `{"to":"latest"}`, `{"to":1,"skip_unfinished":true}`} {
-		a.wantFailure(t, "POST", billing+"/seek", body, queue.CodeJobsRunning, "")
-		a.wantFailure(t, "POST", billing+"/dry-run", `{"seek":`+body+`}`, queue.CodeJobsRunning, "")
+		var sub wire.Subscription
+		var effect wire.SubscriptionEffect
+		a.ok(t, &effect, "POST", billing+"/dry-run", `{"seek":`+body+`}`)
+		wantEqual(t, "messages that "+body+" would deliver", effect.Remaining, 0)
+		a.ok(t, &sub, "POST", billing+"/seek", body)
+		wantEqual(t, "messages that are ready and in flight after "+body, [2]uint64{sub.Status.Ready, sub.Status.InFlight}, [2]uint64{0, 1})
 	}
-	a.ok(t, nil, "POST", billing+"/dry-run", `{"purge":true}`)
 	a.ok(t, nil, "POST", billing+"/ack", `{"receipts":["`+receipt+`"]}`)
-	a.ok(t, nil, "POST", billing+"/dry-run", `{"seek":{"to":"earliest"}}`)
-	a.ok(t, nil, "POST", billing+"/seek", `{"to":"earliest"}`)
+	var sub wire.Subscription
+	a.ok(t, &sub, "GET", billing, "")
+	wantEqual(t, "messages in flight after the ack", sub.Status.InFlight, 0)
 }

@@ -114,8 +114,11 @@ func (s *server) seek(c *requestContext, in *wire.SeekRequest) error {
 	}
 	s.auditPosition(c)
 	to := startOf(*in.To)
-	check := s.sys.Backlog.SeekCheck(in.SkipUnfinished || to.Kind == topics.StartLatest || to.Kind == topics.StartEarliest) // the last skips nothing
-	sub, err := s.sys.Topics.Seek(c.Context(), c.topic, c.subscription, to, check)
+	var checks []topics.SeekCheck
+	if !in.SkipUnfinished && to.Kind != topics.StartLatest && to.Kind != topics.StartEarliest { // the last skips nothing
+		checks = append(checks, s.sys.Backlog.CheckSkipsNothing)
+	}
+	sub, err := s.sys.Topics.Seek(c.Context(), c.topic, c.subscription, to, checks...)
 	if err != nil {
 		return renameField(err, "start", "to")
 	}

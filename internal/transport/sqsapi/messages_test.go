@@ -107,7 +107,8 @@ func TestEitherAPIReadsTheOthersMessages(t *testing.T) {
 		f.wantEqual(*m.Body, "AP8=")
 		f.wantEqual(m.MessageAttributes, typed{"kind": text("String", "raw"), "spillway-body-encoding": text("String", "base64")})
 		must(f.system.Topics.Seek(f.Context(), "q", "sqs", topics.Start{}))
-		f.wantEqual(bodies(f.receive(q, 10)), "one AP8=")
+		f.wantEqual(bodies(f.receive(q, 10)), "one") // the other is still in flight
+		f.wantEqual(f.delete(q, m)+f.counts(q), "0 1 0")
 
 		f.system.Consume.Views.MaxInlineBytes = 10_000
 		f.send(q, strings.Repeat("x", 20_000))

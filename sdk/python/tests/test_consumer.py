@@ -26,6 +26,14 @@ TRACEPARENT = f"00-{'1' * 32}-{'2' * 16}-01"
 
 
 class Consuming:
+    def end_claim(self, message: Message, *, seek_to: str) -> None:
+        """Acknowledges a message behind its handler's back, and then seeks."""
+        admin = Client(ENDPOINT, token=TOKEN)
+        admin.call(
+            "POST", f"/v1/topics/{self.topic}/subscriptions/s/ack", {"receipts": [message.job_reference().receipt]}
+        )
+        admin.seek(self.topic, "s", seek_to)
+
     def skip_delays(self) -> None:
         """Makes the server redeliver at once, whatever delay a release has."""
 
@@ -178,7 +186,7 @@ class Consuming:
 
         async def handle(message: Message) -> None:
             consumer.stop()
-            Client(ENDPOINT, token=TOKEN).seek(self.topic, "s", "latest")
+            self.end_claim(message, seek_to="latest")
             advance(200)  # until the first extension
             await self.until_cancelled(message)
             cancelled.append(message.body)
@@ -196,7 +204,7 @@ class Consuming:
         async def handle(message: Message) -> None:
             events.append("start")
             if len(events) == 1:
-                Client(ENDPOINT, token=TOKEN).seek(self.topic, "s", "earliest")
+                self.end_claim(message, seek_to="earliest")
                 seen = len(self.proxy.bodies("claims"))
                 await self.until(lambda: len(self.proxy.bodies("claims")) > seen + 1)  # one of them has redelivered it
             else:
@@ -255,9 +263,9 @@ class Consuming:
         await self.fill("a", "b")
         self.enterContext(patch("spillway._consuming.claims.ACK_WAIT_BUSY", 600))
 
-        async def handle(_: Message) -> None:
+        async def handle(message: Message) -> None:
             if len(self.proxy.bodies("claims")) == 1:
-                Client(ENDPOINT, token=TOKEN).seek(self.topic, "s", "earliest")  # invalidates the first receipt
+                self.end_claim(message, seek_to="earliest")
             else:
                 await self.until(lambda: logs.output)
 

@@ -346,7 +346,7 @@ func (m *mix) subscriptions(ctx context.Context, rng *rand.Rand) error {
 		if _, err := m.callWithRetry(ctx, http.MethodGet, path, nil, &st); err != nil {
 			return err
 		}
-		if st.Status.Ready < least || to == "latest" && st.Status.Ready > 0 || st.Status.InFlight != 0 {
+		if st.Status.Ready+st.Status.InFlight < least || to == "latest" && st.Status.Ready > 0 {
 			return fmt.Errorf("after a seek to %s of %d messages: %+v", to, count, st.Status)
 		}
 		if rng.IntN(2) == 0 {

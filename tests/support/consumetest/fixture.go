@@ -162,6 +162,10 @@ func (*registry) RepairCursors(context.Context, *catalog.Map, *record.Subscripti
 	return record.RepairResult{}, errors.ErrUnsupported
 }
 
+func (*registry) FinishSeek(context.Context, *catalog.Map, *record.Subscription) (*record.Subscription, error) {
+	return nil, errors.ErrUnsupported
+}
+
 func (*registry) UpdateAdvisory(context.Context, *catalog.Map, *record.Subscription, func(record.Advisory) (record.Advisory, error)) error {
 	return errors.ErrUnsupported
 }

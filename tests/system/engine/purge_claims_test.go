@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -135,40 +134,28 @@ func TestPurgeKeepsLiveClaims(t *testing.T) {
 	}
 }
 
-// Processes that have not seen a seek yet can still claim a job under the subscription's old ID.
-func TestJobOfAStaleProcessDoesNotStartAfterASeek(t *testing.T) {
-	changes := map[string]func(context.Context, *testsys.Process) error{
-		"seek": func(ctx context.Context, p *testsys.Process) error {
-			_, err := p.Topics.Seek(ctx, "t", "s", topics.Start{Kind: topics.StartEarliest}, p.Backlog.SeekCheck(true))
-			return err
-		},
-		"new subscription": func(ctx context.Context, p *testsys.Process) error {
-			defer p.Subscribe("t", "s", topics.SubscriptionConfig{})
-			return p.Topics.DeleteSubscription(ctx, "t", "s")
-		},
-	}
-	for name, change := range changes {
-		t.Run(name, func(t *testing.T) {
-			testsys.Simulate(t, system.Deps{Profile: system.Lambda()}, func(s *testsys.System) {
-				start := func(p *testsys.Process, receipts []queue.Receipt) error {
-					req := consume.StartRequest{Topic: "t", Subscription: "s", Receipts: receipts, Token: "a", Visibility: time.Hour}
-					results, err := p.Consume.Start(s.T.Context(), req)
-					s.Must(err)
-					return results[0].Err
-				}
-				s.CreateTopic("t", topics.Config{})
-				s.Subscribe("t", "s", topics.SubscriptionConfig{})
-				purgedQueue{s}.send("a")
-				s.Topic("t")
-				s.Must(change(s.T.Context(), s.NewProcess()))
-				stale, fresh := testsys.Receipts(s.Claim("t", "s", 1)), purgedQueue{s}.wantClaimed("under the new ID", 1)
-				if err := start(s.Process, stale); queue.CodeOf(err) != queue.CodeClaimLost {
-					s.T.Errorf("the stale start: got %v, want claim_lost", err)
-				}
-				s.Must(start(s.Process, fresh))
-			})
-		})
-	}
+// Processes that have not seen a deletion yet can still claim a job under the subscription's old ID.
+func TestJobOfAStaleProcessDoesNotStartInANewSubscription(t *testing.T) {
+	testsys.Simulate(t, system.Deps{Profile: system.Lambda()}, func(s *testsys.System) {
+		start := func(p *testsys.Process, receipts []queue.Receipt) error {
+			req := consume.StartRequest{Topic: "t", Subscription: "s", Receipts: receipts, Token: "a", Visibility: time.Hour}
+			results, err := p.Consume.Start(s.T.Context(), req)
+			s.Must(err)
+			return results[0].Err
+		}
+		s.CreateTopic("t", topics.Config{})
+		s.Subscribe("t", "s", topics.SubscriptionConfig{})
+		purgedQueue{s}.send("a")
+		s.Topic("t")
+		other := s.NewProcess()
+		s.Must(other.Topics.DeleteSubscription(s.T.Context(), "t", "s"))
+		other.Subscribe("t", "s", topics.SubscriptionConfig{})
+		stale, fresh := testsys.Receipts(s.Claim("t", "s", 1)), purgedQueue{s}.wantClaimed("under the new ID", 1)
+		if err := start(s.Process, stale); queue.CodeOf(err) != queue.CodeClaimLost {
+			s.T.Errorf("the stale start: got %v, want claim_lost", err)
+		}
+		s.Must(start(s.Process, fresh))
+	})
 }
 
 func TestPurgedJobCanBeAcknowledgedButNotExtended(t *testing.T) {

@@ -132,7 +132,7 @@ func TestRateLimitCountsRetriesAndSurvivesASeek(t *testing.T) {
 		f.Restart()
 		f.wantClaim("after a seek and a restart", 0)
 		f.update(wire.SubscriptionConfig{RateLimit: &wire.RateLimit{}})
-		f.wantClaim("without a limit", 2)
+		f.wantClaim("without a limit, beside the running retry", 1)
 	})
 }
 

@@ -92,12 +92,13 @@ func TestDryRunOfSeek(t *testing.T) {
 			return st.Ready + st.InFlight + st.Delayed
 		}
 		for _, to := range []topics.Start{sent[77].position(), {}, sent[30].time(), sent[16].position(), latest()} {
-			var skipped, remaining uint64
+			var skipped, remaining uint64 // the messages in flight before the position remain
 			fx.wantNoWrites(func() error {
 				m, moved, err := fx.Topics.DryRunSeek(ctx, "link", "s", to)
 				if err == nil {
-					skipped = total(fx.Backlog.SkippedBy(ctx, m, moved))
-					remaining = total(fx.Backlog.StatusOf(ctx, m, moved, backlog.StatusReads))
+					passed, err := fx.Backlog.SkippedBy(ctx, m, moved)
+					skipped = total(passed, err) - passed.InFlight
+					remaining = total(fx.Backlog.StatusOf(ctx, m, moved, backlog.StatusReads)) + passed.InFlight
 				}
 				return err
 			})

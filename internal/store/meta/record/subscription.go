@@ -11,8 +11,10 @@ import (
 type Subscription struct {
 	Topic queue.TopicID `json:"topic"`
 	Name  string        `json:"name"`
-	// ID changes when the subscription seeks, which invalidates the cursors and receipts of the old ID.
+	// ID changes when the subscription seeks, which invalidates the cursors of the old ID.
 	ID queue.SubscriptionID `json:"id"`
+	// FirstID, unless empty, is the ID that the subscription had until a seek first kept claims.
+	FirstID queue.SubscriptionID `json:"first_id,omitempty"`
 	SubscriptionConfig
 	// DeadLetterID is the topic that DeadLetterTopic referred to when it was set. Older records have only the name.
 	DeadLetterID queue.TopicID `json:"dead_letter_id,omitempty"`
@@ -40,6 +42,9 @@ type Subscription struct {
 	Drained  []queue.SegmentID `json:"drained,omitempty"`
 	Created  queue.Millis      `json:"created"`
 	Modified queue.Millis      `json:"modified"`
+	// Seek is nil unless a seek is under way, and Kept unless claims from before the last one may be live.
+	Seek *PendingSeek `json:"seek,omitempty"`
+	Kept *KeptClaims  `json:"kept,omitempty"`
 	// Paused makes claims return no messages.
 	Paused bool `json:"paused,omitempty"`
 	// Trigger is nil unless the messages are sent to a target.

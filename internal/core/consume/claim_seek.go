@@ -1,0 +1,283 @@
+package consume
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file has what claims do during and after a seek (docs/internals/cursors.md#seeks).
+
+// seekTime is how long claims leave a pending seek to the request that has begun it.
+const seekTime = 5 * time.Second
+
+// awaitSeek is the pass of a subscription with a pending seek. It finishes a seek whose request seems to have stopped.
+func (c *claimPass) awaitSeek(ctx context.Context) {
+	c.incomplete = true
+	if due := c.sub.Seek.Began.Add(seekTime); c.now < due || c.req.drainOnly {
+		c.noteDue(due)
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), coalescedTimeout) // it may take longer than any caller waits
+	defer cancel()
+	_, err := c.s.Repairer.FinishSeek(ctx, c.m, c.sub)
+	if err == nil {
+		_, err = c.s.Catalog.Refresh(ctx, c.m) // a dispatcher keeps its own map
+	}
+	c.fail(err)
+	c.superseded = err == nil
+}
+
+// revertIfMoved takes back the deliveries of a result if a seek has begun since the request opened its subscription, and reports that. The
+// seek may have missed their claims. It reads the store only if the cached map has expired. A dispatcher checks this before each call.
+func (p *longPoll) revertIfMoved(ctx context.Context, result *Claimed) (bool, error) {
+	if len(result.Deliveries) == 0 || p.s.forDispatcher {
+		return false, nil
+	}
+	m, err := p.s.Catalog.Open(ctx, p.req.topic)
+	switch {
+	case queue.Is(err, queue.KindNotFound):
+		return false, nil
+	case err == nil:
+		if sub := m.Subscriptions[p.sub.Name]; m.ID() != p.m.ID() || sub == nil || sub.ID == p.sub.ID && sub.Seek == nil {
+			return false, nil
+		}
+	}
+	receipts := make([]queue.Receipt, len(result.Deliveries))
+	for i := range result.Deliveries {
+		d := &result.Deliveries[i]
+		receipts[i] = queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)}
+	}
+	p.s.Revert(ctx, p.req.topic, p.req.subscription, receipts, nil)
+	return true, err
+}
+
+// keptMessage is a message in a live claim that a seek has kept.
+type keptMessage struct {
+	id      queue.MessageID
+	key     logview.KeyHash
+	expires queue.Millis
+	// record is the cursor record in which it was last seen.
+	record meta.Key
+	// retryOf is the first ID of a retried job, and retried the time of that retry. Both are zero for other messages.
+	retryOf queue.MessageID
+	retried queue.Millis
+}
+
+// keptKeys counts, by key, the kept messages that a scan of the plan's record would overlook. The rules for keys look only at that record
+// and at earlier messages, whereas a replay reaches messages that precede running ones.
+func (p *plan) keptKeys(ctx context.Context) (map[logview.KeyHash]int, error) {
+	if p.sub.Kept == nil {
+		return nil, nil //nolint:nilnil // no key is held
+	}
+	c := p.pass
+	if err := c.readKept(ctx); err != nil {
+		return nil, err
+	}
+	ancestors, _ := c.undrainedAncestors(p.seg)
+	keys := make(map[logview.KeyHash]int)
+	for _, msg := range c.kept {
+		overlooked := !slices.ContainsFunc(ancestors, func(seg *record.Segment) bool { return seg.ID == msg.id.Segment })
+		if msg.id.Segment == p.seg.ID {
+			overlooked = c.req.isFIFO(p.sub) || p.cur.Leaf != "" && msg.id.Offset >= p.cur.LeafRange().Hi
+		}
+		if overlooked && msg.key != logview.NoKey {
+			keys[msg.key]++
+			p.nextDue = queue.Earlier(p.nextDue, msg.expires)
+		}
+	}
+	return keys, nil
+}
+
+// endRetriedJobs takes the earlier messages of retried jobs out of the pass's claims, and ends them, if a kept claim has the retry. A replay
+// would otherwise start such a job beside itself.
+func (c *claimPass) endRetriedJobs(ctx context.Context) error {
+	if err := c.readKept(ctx); err != nil {
+		return err
+	}
+	c.forgetKept(ctx)
+	var ended []plannedClaim
+	for i := range c.claims {
+		if offsets := c.claims[i].continuedBy(c.kept); len(offsets) > 0 {
+			ended = append(ended, c.claims[i].cut(offsets))
+		}
+	}
+	if len(ended) == 0 {
+		return nil
+	}
+	c.claims = slices.DeleteFunc(c.claims, func(pc plannedClaim) bool { return len(pc.runs) == 0 })
+	c.leaveUnfinished()
+	err := c.endUnrecorded(ctx, ended)
+	if err != nil {
+		c.s.revertClaims(ctx, ended)
+	}
+	return err
+}
+
+// continuedBy returns the claim's messages whose jobs have been retried as one of kept.
+func (pc *plannedClaim) continuedBy(kept []keptMessage) (offsets []record.OffsetRange) {
+	for _, msg := range kept {
+		if msg.retried == 0 {
+			continue
+		}
+		if off := msg.retryOf.Offset; msg.retryOf.Segment == pc.seg.ID && pc.claim.Holds(off) {
+			offsets = append(offsets, record.OffsetRange{Lo: off, Hi: off + 1})
+		}
+		for i := range pc.runs {
+			if first, ok := firstIDOf(&pc.runs[i]); ok && first == msg.retryOf && pc.runs[i].Loc.Ref.VisibleAt() < msg.retried {
+				offsets = append(offsets, pc.runs[i].OffsetRange)
+			}
+		}
+	}
+	return rangeset.Union(offsets)
+}
+
+// readKept sets c.kept, once for each pass. A process searches the cursors once, and then reads only the records that had kept claims.
+func (c *claimPass) readKept(ctx context.Context) (err error) {
+	if c.hasReadKept {
+		return nil
+	}
+	kept, known := c.s.cache.kept.Get(c.sub.ID)
+	if known {
+		kept, err = c.stillKept(ctx, kept)
+	} else {
+		kept, err = c.searchKept(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	c.s.cache.kept.Add(c.sub.ID, kept)
+	c.kept, c.hasReadKept = kept, true
+	return nil
+}
+
+// searchKept finds the kept messages in all records of their cursors.
+func (c *claimPass) searchKept(ctx context.Context) (kept []keptMessage, _ error) {
+	for _, id := range c.sub.Kept.Segments {
+		seg, err := c.m.Find(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		first, err := c.s.Cursors.Read(ctx, record.CursorKey(c.sub.ID, id))
+		if err != nil {
+			return nil, err
+		}
+		if seg == nil || first == nil {
+			continue
+		}
+		sc := cursors.NewScanner(c.s.Views.NewView(c.m, seg, c.now), c.now, cursors.Budget{})
+		found := len(kept)
+		seen := make(map[queue.Offset]bool) // a split may move a message during the search
+		add := func(cur *record.Cursor) error {
+			return sc.EachKey(ctx, cursors.InLiveClaims(cur, c.now), func(from queue.Offset, keys []logview.KeyHash) {
+				for i, key := range keys {
+					off := from + queue.Offset(i)
+					if expires := c.keptUntil(cur, off); expires != 0 && !seen[off] {
+						seen[off] = true
+						kept = append(kept, keptMessage{id: queue.MessageID{Segment: id, Offset: off}, key: key, expires: expires, record: cur.Key()})
+					}
+				}
+			})
+		}
+		if err := add(first); err != nil {
+			return nil, err
+		}
+		for leaf, err := range c.s.Cursors.AllLeaves(ctx, first) {
+			if err == nil {
+				err = add(leaf)
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+		for i := found; i < len(kept) && c.sub.JobQueue; i++ {
+			loc, ok, _, err := sc.View.Locate(ctx, kept[i].id.Offset)
+			if err != nil && !logview.IsUnreadable(err) {
+				return nil, err
+			}
+			if first, retried := firstIDOf(&logview.Run{Loc: loc}); ok && retried {
+				kept[i].retryOf, kept[i].retried = first, loc.Ref.VisibleAt()
+			}
+		}
+	}
+	return kept, nil
+}
+
+// stillKept returns those of the messages that are still in their claims.
+func (c *claimPass) stillKept(ctx context.Context, before []keptMessage) (kept []keptMessage, _ error) {
+	var keys []meta.Key
+	position := make(map[meta.Key]int)
+	for _, msg := range before {
+		if _, listed := position[msg.record]; !listed {
+			position[msg.record] = len(keys)
+			keys = append(keys, msg.record)
+		}
+	}
+	items, err := meta.GetEach(ctx, c.s.Meta, keys, func(key meta.Key) meta.Key { return key })
+	if err != nil {
+		return nil, err
+	}
+	for _, msg := range before {
+		cur, _ := items[position[msg.record]].Record.(*record.Cursor)
+		if cur == nil || cur.Leaves.End != 0 && c.keptUntil(cur, msg.id.Offset) == 0 { // a split may have moved it
+			if cur, err = c.findRecordOf(ctx, msg.id); err != nil {
+				return nil, err
+			}
+		}
+		msg.expires = c.keptUntil(cur, msg.id.Offset)
+		if msg.expires != 0 {
+			msg.record = cur.Key()
+			kept = append(kept, msg)
+		}
+	}
+	return kept, nil
+}
+
+// findRecordOf returns the cursor record that is responsible for a message, or nil.
+func (c *claimPass) findRecordOf(ctx context.Context, id queue.MessageID) (*record.Cursor, error) {
+	seg, err := c.m.Find(ctx, id.Segment)
+	if seg == nil || err != nil {
+		return nil, err
+	}
+	return (&receiptSet{s: c.s, m: c.m, sub: c.sub, seg: seg}).readRecordOf(ctx, id.Offset)
+}
+
+// keptUntil returns when the kept claim of a message expires, or 0 unless it is in a live one. cur may be nil.
+func (c *claimPass) keptUntil(cur *record.Cursor, off queue.Offset) queue.Millis {
+	if cur == nil {
+		return 0
+	}
+	for _, claim := range cur.Claims {
+		for _, p := range claim.Parts {
+			if p.Lo <= off && off < p.Hi && p.Expires > c.now && c.sub.Kept.MayInclude(&claim) {
+				return p.Expires
+			}
+		}
+	}
+	return 0
+}
+
+// forgetKept removes the note of kept claims from the subscription if the pass has found that they have all ended, so that new processes
+// need not search for them. If the write fails, a later pass makes it.
+func (c *claimPass) forgetKept(ctx context.Context) {
+	if !c.hasReadKept || len(c.kept) > 0 || c.forgotKept {
+		return
+	}
+	c.forgotKept = true
+	old, version, err := meta.Fetch[*record.Subscription](ctx, c.s.Meta, c.sub.Key())
+	if err != nil || old.ID != c.sub.ID || old.Kept == nil {
+		return
+	}
+	next := *old
+	next.Kept = nil
+	if _, err := c.s.Meta.Apply(ctx, meta.Put{Record: &next, If: meta.At(version), Version: meta.NewVersion(c.s.IDs)}); err == nil {
+		_, _ = c.s.Catalog.Refresh(ctx, c.m)
+	}
+}

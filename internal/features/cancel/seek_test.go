@@ -1,0 +1,87 @@
+package cancel_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
+)
+
+func TestJobsKeepRunningThroughASeek(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		ids := f.submit(5, "")
+		r := receiptsOf(f.claim(5)...)
+		f.want("before the seek", []string{f.ack(r[0]), f.report(r[1], "1")}, "[ok ok]")
+		f.cancelRunning(ids[4])
+		f.in(f.NewProcess()).seek()
+		f.Restart()
+		f.want("the running job", []any{f.job(ids[1]).Phase, string(f.job(ids[1]).Progress)}, "[running 1]")
+		f.want("jobs that run again", f.work(10), ids[:1])
+		f.cancelRunning(ids[3])
+		f.want("the handlers", []string{f.report(r[2], "2"), f.succeed(r[2]), f.extend(r[3]), f.extend(r[4])}, "[ok ok job_cancelled job_cancelled]")
+		f.want("the stops", []string{f.ack(r[3]), f.ack(r[4]), f.release(consume.ReleaseOptions{HasDelay: true}, r[1])}, "[ok ok ok]")
+		f.want("the checkpoint of the next attempt", progressOf(f.wantClaim(ids[1])), "[1]")
+		f.wantCounts("1 running, 2 succeeded, 1 cancelled, 1 removed")
+	})
+}
+
+func TestJobThatASeekPassesEndsInTheNewRound(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		ids := f.submit(3, "")
+		r := receiptsOf(f.claim(2)...)
+		f.Must(f.Topics.Seek(f.t.Context(), f.name, workers, topics.Start{Kind: topics.StartLatest}))
+		f.want("the handlers", []string{f.report(r[0], "1"), f.succeed(r[0]), f.release(consume.ReleaseOptions{HasDelay: true}, r[1])}, "[ok ok ok]")
+		f.want("the jobs that run, and the first one's state", []any{f.work(10), f.job(ids[0]).State}, "[[] succeeded]")
+		f.wantCounts("1 succeeded, 1 removed")
+	})
+}
+
+func TestCancelWaitsForASeekThatHasTheClaim(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		id := f.submit(1, "")[0]
+		receipt := f.claim(1)[0].Receipt
+		crash := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put cursor", Nth: 1, Fault: fault.CrashAfter})
+		_, seekErr := f.faulty(crash).Topics.Seek(f.t.Context(), f.name, workers, topics.Start{})
+		_, cancelErr := f.tryCancel(id)
+		f.want("the errors", []any{seekErr != nil, queue.Retryable(cancelErr), f.workers().Seek != nil}, "[true true true]")
+		f.want("the extension, which finishes the seek", f.extend(receipt), "ok")
+		f.cancelRunning(id)
+	})
+}
+
+func TestCallKeepsRunningThroughASeek(t *testing.T) {
+	run(t, settings{MaxInFlightPerKey: new(1)}, func(f *fixture) {
+		ids := f.submit(2, "k")
+		next := f.dispatch(trigger.Config{URL: webhook, Timeout: 10 * time.Minute})
+		next().respond <- trigger.Result{}
+		running := next()
+		f.seek()
+		f.Advance(9 * time.Minute)
+		f.want("whether the call has ended, and the next one", []any{running.hasEnded(), next().ids()}, "[false []]")
+		running.respond <- trigger.Result{}
+		replayed := next()
+		f.want("the replayed job", replayed.ids(), ids[:1])
+		replayed.respond <- trigger.Result{}
+		f.want("the next call, and the state", []any{next().ids(), f.job(ids[1]).State}, []any{"[]", wire.JobFinished})
+		f.wantCounts("2 succeeded")
+	})
+}
+
+func TestSeekDoesNotStartAJobBesideItsRetry(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		id := f.submit(1, "")[0]
+		f.failAndRetry(id, f.claim(1)[0])
+		f.Advance(time.Second)
+		f.failAndRetry(id, f.claim(1)[0])
+		running := f.claim(1)[0]
+		f.seek()
+		f.want("jobs that start, and the phase", []any{idsOf(f.claim(10)), f.job(id).Phase}, "[[] running]")
+		f.want("the result", f.succeed(running.Receipt), "ok")
+		f.want("jobs that start, and the state", []any{f.work(10), f.job(id).State}, "[[] succeeded]")
+	})
+}
