@@ -27,12 +27,11 @@ TRACEPARENT = f"00-{'1' * 32}-{'2' * 16}-01"
 
 class Consuming:
     def end_claim(self, message: Message, *, seek_to: str) -> None:
-        """Acknowledges a message behind its handler's back, and then seeks."""
+        """Seeks, and then releases a message behind its handler's back."""
         admin = Client(ENDPOINT, token=TOKEN)
-        admin.call(
-            "POST", f"/v1/topics/{self.topic}/subscriptions/s/ack", {"receipts": [message.job_reference().receipt]}
-        )
         admin.seek(self.topic, "s", seek_to)
+        release = {"receipts": [message.job_reference().receipt], "delay": 0, "count_delivery": False}
+        admin.call("POST", f"/v1/topics/{self.topic}/subscriptions/s/release", release)
 
     def skip_delays(self) -> None:
         """Makes the server redeliver at once, whatever delay a release has."""

@@ -144,8 +144,7 @@ test("a lost claim aborts the signal, and its key waits for the handler", async 
   const handler = async ({ signal }: Message): Promise<void> => {
     if (events.push("start") > 1) return;
     await until(() => requests.extend.length > 0);
-    await client.call("POST", `/v1/topics/${topic}/subscriptions/s/ack`, { receipts: requests.extend[0].receipts }); // a seek would keep the claim
-    await client.seek(topic, "s", "earliest");
+    await client.call("POST", `/v1/topics/${topic}/subscriptions/s/release`, { receipts: requests.extend[0].receipts, delay: 0, count_delivery: false });
     await until(() => events.length > 1 || (signal.aborted && isClaimedAgain()));
     events.push(signal.reason instanceof ClaimLostError ? "lost" : "other");
   };
