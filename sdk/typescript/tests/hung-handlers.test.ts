@@ -52,7 +52,7 @@ test("an earlier message that is delivered again waits for the running one of it
   const worker = consumer({ handler, concurrency: 4, max_messages: 1 });
   const running = worker.run();
   await until(() => events.length === ids.length);
-  await client.call("POST", `/v1/topics/${topic}/subscriptions/s/pending`, { action: "skip", ids: [ids[1]] }); // a seek would keep the claim
+  await client.call("POST", `/v1/topics/${topic}/subscriptions/s/pending`, { action: "skip", ids: [ids[1].id] }); // a seek would keep the claim
   await client.seek(topic, "s", "earliest");
   await until(() => worker.health().waiting > 0 || events.length > ids.length);
   hang.resolve();
