@@ -88,18 +88,21 @@ func stateInLog(ctx context.Context, v *logview.View, sub *record.Subscription, 
 func (s *Service) stateInCursor(ctx context.Context, g cursors.LeafSearch, id queue.MessageID) (_ PendingMessage, byKey bool, _ error) {
 	sub := g.Subscription
 	finished := PendingMessage{ID: id, State: MessageFinished}
-	if hasPassed(sub, g.Segment, id.Offset) {
+	passed := hasPassed(sub, g.Segment, id.Offset)
+	if passed && !sub.Kept.MayBeIn(g.Segment.ID) {
 		return finished, false, nil
 	}
 	cur, byKey, err := s.findRecord(ctx, g, id.Offset)
 	switch {
 	case err != nil:
 		return PendingMessage{}, byKey, err
+	case cur == nil && passed:
+		return finished, false, nil
 	case cur == nil:
 		return PendingMessage{ID: id, State: PendingReady}, false, nil
 	}
 	found := cutTo(pendingRanges(sub, cur, s.Clock.Millis()), []record.OffsetRange{{Lo: id.Offset, Hi: id.Offset + 1}})
-	if len(found) == 0 {
+	if len(found) == 0 || passed && found[0].state != PendingInFlight {
 		return finished, byKey, nil
 	}
 	return found[0].message(id.Segment, id.Offset), byKey, nil
@@ -121,7 +124,7 @@ func (s *Service) findRecord(ctx context.Context, g cursors.LeafSearch, off queu
 	return cmp.Or(leaf, first), g.Subscription.TracksKeys(), err
 }
 
-// hasPassed reports whether a message is finished whatever the cursor says.
+// hasPassed reports whether a message is finished whatever the cursor says, unless a seek has kept its claim.
 func hasPassed(sub *record.Subscription, seg *record.Segment, off queue.Offset) bool {
 	return sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID) || off < sub.Cut[seg.ID]
 }

@@ -291,6 +291,10 @@ func (c *claimMover) keepProgress(ctx context.Context, jobs []record.OffsetRange
 		}
 		kept := *progress
 		kept.Round = c.to.ID
-		return meta.Commit(ctx, c.s.meta, meta.Put{Record: &kept, If: meta.At(item.Version), Version: meta.NewVersion(c.s.ids)})
+		err := meta.Commit(ctx, c.s.meta, meta.Put{Record: &kept, If: meta.At(item.Version), Version: meta.NewVersion(c.s.ids)})
+		if queue.Is(err, queue.KindFull) { // the acks that would free space wait for the seek
+			return nil
+		}
+		return err
 	})
 }

@@ -193,7 +193,11 @@ func newerIfSplit(found, newer *record.Cursor) *record.Cursor {
 func (rs *receiptSet) releaseToDeadLetter(
 	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
 ) (*record.Cursor, []record.OffsetRange, error) {
-	from := rs.moveSource(cur, rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis()).ForSubscription(rs.sub))
+	reader := *rs.sub
+	if reader.Kept.MayBeIn(rs.seg.ID) { // a job that a seek has passed can still fail
+		reader.Cut = nil
+	}
+	from := rs.moveSource(cur, rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis()).ForSubscription(&reader))
 	u := rs.newUpdate()
 	u.All = true
 	plan := func(cur *record.Cursor, limit int) (_ meta.Op, msgs []move.Message, err error) {

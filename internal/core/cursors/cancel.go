@@ -224,11 +224,14 @@ func (c *blockCancel) findRecord(ctx context.Context) (_ *record.Cursor, jobs []
 	pendingIn := func(offsets []record.OffsetRange) []*JobCancel {
 		return slices.DeleteFunc(slices.Clone(c.pending), func(job *JobCancel) bool { return !overlaps(offsets, job.asRange()) })
 	}
-	start := sub.Cut[seg.ID]
-	if sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID) {
-		start = queue.MaxOffset
+	passed := record.OffsetRange{Hi: sub.Cut[seg.ID]}
+	switch {
+	case sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID):
+		passed.Hi = queue.MaxOffset
+	case sub.Kept.MayBeIn(seg.ID): // the cursor knows which of the jobs that a seek has passed are still running
+		passed.Lo = min(first.Next, passed.Hi)
 	}
-	jobs = pendingIn([]record.OffsetRange{{Hi: start}})
+	jobs = pendingIn([]record.OffsetRange{passed})
 	if len(jobs) > 0 {
 		return nil, jobs, nil
 	}

@@ -41,6 +41,19 @@ func TestJobThatASeekPassesEndsInTheNewRound(t *testing.T) {
 	})
 }
 
+func TestJobThatASeekPassesCanBeSeenCancelledAndRejected(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		ids := f.submit(4, "")
+		r := receiptsOf(f.claim(3)...)
+		f.Must(f.Topics.Seek(f.t.Context(), f.name, workers, topics.Start{Kind: topics.StartLatest}))
+		f.want("a running job and a waiting one", []any{f.job(ids[0]).Phase, f.job(ids[3]).State}, "[running finished]")
+		f.cancelRunning(ids[1])
+		f.want("the handlers", []string{f.succeed(r[0]), f.extend(r[1]), f.ack(r[1]), f.reject(r[2])}, "[ok job_cancelled ok ok]")
+		f.want("the dead letters", f.stored(".dead"), 1)
+		f.wantCounts("1 succeeded, 1 dead, 1 cancelled")
+	})
+}
+
 func TestCancelWaitsForASeekThatHasTheClaim(t *testing.T) {
 	runOnEachProfile(t, settings{}, func(f *fixture) {
 		id := f.submit(1, "")[0]

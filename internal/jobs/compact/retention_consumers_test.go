@@ -136,6 +136,23 @@ func TestRetentionYieldsToNewReaders(t *testing.T) {
 	}
 }
 
+func TestRetentionKeepsARunningMessageThatASeekHasPassed(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("one", withRetention(topics.Retention{Consumed: time.Hour}))
+	f.Subscribe("one", "sub", topics.SubscriptionConfig{VisibilityTimeout: 6 * time.Hour})
+	f.Send("one", produce.Message{Body: []byte("running")})
+	f.Claim("one", "sub", 1)
+	f.Must(f.Topics.Seek(t.Context(), "one", "sub", topics.Start{Kind: topics.StartLatest}))
+	f.runForHours(5)
+	if left := len(f.read("one")); left != 1 {
+		t.Errorf("%d messages are left while the claim is live, want 1", left)
+	}
+	f.runForHours(26)
+	if left := len(f.read("one")); left != 0 {
+		t.Errorf("%d messages are left after the claim has expired, want 0", left)
+	}
+}
+
 // Uploads are deleted with their messages, but not before the last URLs to them have expired.
 func TestRetentionDeletesUploadsAfterURLsExpire(t *testing.T) {
 	for name, retention := range map[string]topics.Retention{

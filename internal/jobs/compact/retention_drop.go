@@ -221,18 +221,22 @@ func (s *Service) unfinished(
 	for i, r := range cur.unfinished { // a purge leaves the cursor behind until the next claim
 		cur.unfinished[i].Lo = min(max(r.Lo, sub.Cut[seg.ID]), r.Hi)
 	}
+	if sub.Kept.MayBeIn(seg.ID) { // a job that a seek has passed keeps running
+		return append(cur.unfinished, cur.running...), err
+	}
 	return cur.unfinished, err
 }
 
 // cursorState is what the records of a cursor hold. Its ranges are in no particular order, and may overlap or be empty.
 type cursorState struct {
-	// claimed is the part of unfinished that is in claims. next is the first offset that no claim has passed.
-	unfinished, claimed []record.OffsetRange
-	next                queue.Offset
-	hasLeaves           bool
+	// claimed is the part of unfinished that is in claims, and running that in live ones. next is the first offset that no claim has passed.
+	unfinished, claimed, running []record.OffsetRange
+	next                         queue.Offset
+	hasLeaves                    bool
 }
 
-func (c *cursorState) addClaims(cur *record.Cursor) {
+func (c *cursorState) addClaims(cur *record.Cursor, now queue.Millis) {
+	c.running = append(c.running, cursors.InLiveClaims(cur, now)...)
 	for id := range cur.Claims {
 		c.claimed = append(c.claimed, cursors.HeldBy(cur, id)...)
 	}
@@ -253,7 +257,7 @@ func (s *Service) readCursor(ctx context.Context, sub *record.Subscription, seg 
 		next = done.Hi
 	}
 	c.unfinished = append(c.unfinished, record.OffsetRange{Lo: next, Hi: max(next, head.Next)})
-	c.addClaims(cur)
+	c.addClaims(cur, s.Clock.Millis())
 	if !c.hasLeaves {
 		return c, nil
 	}
@@ -262,7 +266,7 @@ func (s *Service) readCursor(ctx context.Context, sub *record.Subscription, seg 
 			return cursorState{}, err
 		}
 		c.unfinished = append(c.unfinished, cursors.UnfinishedIn(leaf)...)
-		c.addClaims(leaf)
+		c.addClaims(leaf, s.Clock.Millis())
 	}
 	return c, nil
 }
