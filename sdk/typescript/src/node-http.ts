@@ -46,6 +46,7 @@ function nodeRequest(url: string, { method, headers, signal, ca }: HttpRequest, 
     // error, and it ends the process.
     const fail = (error: unknown): void => {
       reject(error);
+      request.reusedSocket = false; // or Deno would take the closed connection for a stale one, and send the request again
       request.destroy();
     };
     const abort = (): void => fail(signal?.reason);

@@ -31,6 +31,9 @@ async function main() {
 
   worker.stop();
   await running;
+
+  // If the runtime sent an aborted request again, its unread response would keep the process alive.
+  await (await texts.submit("nobody runs this")).result({ signal: AbortSignal.timeout(500) }).catch(() => {});
 }
 
 void main();
