@@ -132,7 +132,7 @@ func (s *Service) FinishSeek(ctx context.Context, m *catalog.Map, begun *record.
 	}
 	keylock.Yield(ctx) // several calls may end that wait together
 	err := meta.Retry(ctx, s.ids, begun.Name, maxAttempts, func() error {
-		m, err := s.catalog.Refresh(ctx, m)
+		m, err := s.catalog.RefreshFor(ctx, m, begun.Name)
 		if err != nil {
 			return err
 		}

@@ -110,7 +110,12 @@ func (s *Service) Reload(ctx context.Context, name string) (*Map, error) {
 
 // Refresh reloads a Map's topic, even if it has been renamed or its name leads elsewhere. Errors are as for Open.
 func (s *Service) Refresh(ctx context.Context, m *Map) (*Map, error) {
-	latest, err := s.Reload(ctx, cmp.Or(m.Via, m.Name))
+	return s.RefreshFor(ctx, m, allSubscriptions)
+}
+
+// RefreshFor is like Refresh, but the Map may lack the other subscriptions, as for ReloadFor.
+func (s *Service) RefreshFor(ctx context.Context, m *Map, subscription string) (*Map, error) {
+	latest, err := s.ReloadFor(ctx, cmp.Or(m.Via, m.Name), subscription)
 	if err == nil && latest.ID() != m.ID() || queue.Is(err, queue.KindNotFound) {
 		return s.OpenID(ctx, m.Name, m.ID())
 	}
