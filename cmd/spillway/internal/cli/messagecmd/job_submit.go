@@ -45,18 +45,22 @@ func jobSubmit(env *app.Env) *cobra.Command {
 				return err
 			}
 			defer release()
-			q, err := openJobQueue(ctx, env, s, args[0], f.create, false)
+			if _, err := openJobQueue(ctx, env, s, args[0], f.create, false); err != nil {
+				return err
+			}
+			producer, err := client.NewProducer(s.Client, args[0], client.ProducerOptions{Lanes: 1, DeliveryTimeout: min(s.Timeout, maxDeliveryTimeout)})
 			if err != nil {
 				return err
 			}
-			job, err := body.submit(ctx, q, m)
+			producer.OnRetry(env.Reporter("", s.Endpoint).Unavailable)
+			job, err := body.submit(ctx, producer, m)
 			if err != nil {
 				return err
 			}
 			if job.Duplicate && !s.JSON {
 				env.Notify("a job with this --dedup-id exists, so nothing was stored")
 			}
-			return s.PrintLine(map[string]any{"id": job.ID, "duplicate": job.Duplicate}, "%s", job.ID)
+			return s.PrintLine(map[string]any{"id": job.JobID(), "duplicate": job.Duplicate}, "%s", job.JobID())
 		})
 	c.Long = c.Short + `.
 
@@ -132,14 +136,23 @@ func (f *submitFlags) openBody(ctx context.Context, env *app.Env, fs *pflag.Flag
 	return jobInput{content: content, upload: path != "-" || content.Size() > queue.DefaultMaxMessageBytes}, release, nil
 }
 
-func (in jobInput) submit(ctx context.Context, q *client.JobQueue, m client.Message) (_ *client.SubmittedJob, err error) {
+func (in jobInput) submit(ctx context.Context, p *client.Producer, m client.Message) (client.Result, error) {
+	future, err := in.send(ctx, p, m)
+	_ = p.Close(ctx) // the Future has the outcome
+	if err != nil {
+		return client.Result{}, err
+	}
+	return future.Wait(ctx)
+}
+
+func (in jobInput) send(ctx context.Context, p *client.Producer, m client.Message) (_ *client.Future, err error) {
 	if in.upload {
-		return q.SubmitReader(ctx, m, in.content, in.content.Size(), client.UploadOptions{})
+		return p.SendReader(ctx, m, in.content, in.content.Size(), client.UploadOptions{})
 	}
 	if m.Body, err = io.ReadAll(in.content); err != nil {
 		return nil, err
 	}
-	return q.Submit(ctx, m)
+	return p.Send(ctx, m)
 }
 
 // openSized returns the content of a file, or of standard input for "-". A stream is buffered, because an upload needs its size.
