@@ -28,8 +28,8 @@ func (c *claimPass) checkJobs(ctx context.Context) error {
 	}
 	records := c.jobRecords()
 	err := c.s.Cursors.ReadJobRecords(ctx, records)
-	if err == nil && c.sub.Kept != nil {
-		err = c.endRetriedJobs(ctx)
+	if err == nil {
+		err = c.endRetriedJobs(ctx, records)
 	}
 	if err != nil {
 		c.s.revertClaims(ctx, c.claims)
@@ -80,6 +80,9 @@ func (c *claimPass) jobRecords() *cursors.JobRecords {
 		}
 		for _, id := range c.mayHaveProgress(pc) {
 			records.WantProgress(id)
+		}
+		for id := range c.mayBeReplayed(pc) {
+			records.WantRetry(id)
 		}
 	}
 	return records

@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"time"
 
@@ -66,9 +67,6 @@ type keptMessage struct {
 	expires queue.Millis
 	// record is the cursor record in which it was last seen.
 	record meta.Key
-	// retryOf is the first ID of a retried job, and retried the time of that retry. Both are zero for other messages.
-	retryOf queue.MessageID
-	retried queue.Millis
 }
 
 // keptKeys counts, by key, the kept messages that a scan of the plan's record would overlook. The rules for keys look only at that record
@@ -96,17 +94,39 @@ func (p *plan) keptKeys(ctx context.Context) (map[logview.KeyHash]int, error) {
 	return keys, nil
 }
 
-// endRetriedJobs takes the earlier messages of retried jobs out of the pass's claims, and ends them, if a kept claim has the retry. A replay
-// would otherwise start such a job beside itself.
-func (c *claimPass) endRetriedJobs(ctx context.Context) error {
-	if err := c.readKept(ctx); err != nil {
-		return err
+// mayBeReplayed yields the jobs of a claim that may have been sent before a seek.
+func (c *claimPass) mayBeReplayed(pc *plannedClaim) iter.Seq[queue.MessageID] {
+	return func(yield func(queue.MessageID) bool) {
+		if c.sub.Round.Number <= 1 {
+			return
+		}
+		for i := range pc.runs {
+			run := &pc.runs[i]
+			if run.Loc.Ref != nil && run.Loc.Ref.VisibleAt() > c.sub.Modified {
+				continue
+			}
+			for off := run.Lo; off < run.Hi; off++ {
+				if !yield(queue.MessageID{Segment: pc.seg.ID, Offset: off}) {
+					return
+				}
+			}
+		}
 	}
-	c.forgetKept(ctx)
+}
+
+// endRetriedJobs takes the earlier messages of retried jobs out of the pass's claims, and ends them. A replay would otherwise start such a
+// job beside its retry, and although that was cancelled.
+func (c *claimPass) endRetriedJobs(ctx context.Context, records *cursors.JobRecords) error {
 	var ended []plannedClaim
 	for i := range c.claims {
-		if offsets := c.claims[i].continuedBy(c.kept); len(offsets) > 0 {
-			ended = append(ended, c.claims[i].cut(offsets))
+		var retried []record.OffsetRange
+		for id := range c.mayBeReplayed(&c.claims[i]) {
+			if records.WasRetried(id) {
+				retried = append(retried, record.OffsetRange{Lo: id.Offset, Hi: id.Offset + 1})
+			}
+		}
+		if len(retried) > 0 {
+			ended = append(ended, c.claims[i].cut(rangeset.Union(retried)))
 		}
 	}
 	if len(ended) == 0 {
@@ -119,24 +139,6 @@ func (c *claimPass) endRetriedJobs(ctx context.Context) error {
 		c.s.revertClaims(ctx, ended)
 	}
 	return err
-}
-
-// continuedBy returns the claim's messages whose jobs have been retried as one of kept.
-func (pc *plannedClaim) continuedBy(kept []keptMessage) (offsets []record.OffsetRange) {
-	for _, msg := range kept {
-		if msg.retried == 0 {
-			continue
-		}
-		if off := msg.retryOf.Offset; msg.retryOf.Segment == pc.seg.ID && pc.claim.Holds(off) {
-			offsets = append(offsets, record.OffsetRange{Lo: off, Hi: off + 1})
-		}
-		for i := range pc.runs {
-			if first, ok := firstIDOf(&pc.runs[i]); ok && first == msg.retryOf && pc.runs[i].Loc.Ref.VisibleAt() < msg.retried {
-				offsets = append(offsets, pc.runs[i].OffsetRange)
-			}
-		}
-	}
-	return rangeset.Union(offsets)
 }
 
 // readKept sets c.kept, once for each pass. A process searches the cursors once, and then reads only the records that had kept claims.
@@ -173,7 +175,6 @@ func (c *claimPass) searchKept(ctx context.Context) (kept []keptMessage, _ error
 			continue
 		}
 		sc := cursors.NewScanner(c.s.Views.NewView(c.m, seg, c.now), c.now, cursors.Budget{})
-		found := len(kept)
 		seen := make(map[queue.Offset]bool) // a split may move a message during the search
 		add := func(cur *record.Cursor) error {
 			return sc.EachKey(ctx, cursors.InLiveClaims(cur, c.now), func(from queue.Offset, keys []logview.KeyHash) {
@@ -195,15 +196,6 @@ func (c *claimPass) searchKept(ctx context.Context) (kept []keptMessage, _ error
 			}
 			if err != nil {
 				return nil, err
-			}
-		}
-		for i := found; i < len(kept) && c.sub.JobQueue; i++ {
-			loc, ok, _, err := sc.View.Locate(ctx, kept[i].id.Offset)
-			if err != nil && !logview.IsUnreadable(err) {
-				return nil, err
-			}
-			if first, retried := firstIDOf(&logview.Run{Loc: loc}); ok && retried {
-				kept[i].retryOf, kept[i].retried = first, loc.Ref.VisibleAt()
 			}
 		}
 	}

@@ -15,7 +15,7 @@ import (
 
 // This file reads the cancel marks of a job queue (docs/internals/job-queues.md#cancelling). cancel.go writes them.
 
-// JobRecords has the cancel marks and the progress of some jobs of one subscription.
+// JobRecords has the cancel marks, the progress and the retries of some jobs of one subscription.
 type JobRecords struct {
 	sub   *record.Subscription
 	keys  []meta.Key
@@ -46,6 +46,14 @@ func (j *JobRecords) WantMarks(seg queue.SegmentID, r record.OffsetRange) {
 // WantProgress adds a job's progress to the next read.
 func (j *JobRecords) WantProgress(job queue.MessageID) { j.want(record.JobProgressKey(j.sub, job)) }
 
+// WantRetry adds the record that leads from a failed job to its retry to the next read.
+func (j *JobRecords) WantRetry(job queue.MessageID) { j.want(record.RedriveIndexKey(j.sub, job)) }
+
+// WasRetried reports whether a job has failed, and continues in another message.
+func (j *JobRecords) WasRetried(job queue.MessageID) bool {
+	return j.items[record.RedriveIndexKey(j.sub, job)].Record != nil
+}
+
 // Marks returns the marks that cover a job, or nil if its block has none.
 func (j *JobRecords) Marks(job queue.MessageID) *record.CancelMarks {
 	job.Offset -= job.Offset % record.CancelBlock
@@ -66,7 +74,7 @@ func (j *JobRecords) Progress(job queue.MessageID, now queue.Millis) []byte {
 // that it finds cancelled.
 func (s *Store) ReadJobRecords(ctx context.Context, j *JobRecords) error {
 	chunks, err := parallel.Map(slices.Collect(slices.Chunk(j.keys, meta.MaxGetKeys)), func(keys []meta.Key) ([]meta.Item, error) {
-		return s.getIgnoringDamagedProgress(ctx, keys)
+		return s.getIgnoringDamage(ctx, keys)
 	})
 	if err != nil {
 		return err
@@ -80,19 +88,19 @@ func (s *Store) ReadJobRecords(ctx context.Context, j *JobRecords) error {
 	return nil
 }
 
-// getIgnoringDamagedProgress is GetAll, except that damaged progress counts as absent. Its job can still start from the beginning.
-func (s *Store) getIgnoringDamagedProgress(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
+// getIgnoringDamage is GetAll, except that a damaged record of a job's progress or retry counts as absent. The job can still start.
+func (s *Store) getIgnoringDamage(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
 	items, err := s.Meta.GetAll(ctx, keys)
 	switch {
 	case !queue.Is(err, queue.KindCorrupt):
 		return items, err
-	case len(keys) == 1 && record.KindAt(keys[0]) == meta.KindJobProgress:
+	case len(keys) == 1 && record.KindAt(keys[0]) != meta.KindCancelMarks:
 		return make([]meta.Item, 1), nil
 	case len(keys) == 1:
 		return nil, err
 	}
 	halves, err := parallel.Map([][]meta.Key{keys[:len(keys)/2], keys[len(keys)/2:]}, func(half []meta.Key) ([]meta.Item, error) {
-		return s.getIgnoringDamagedProgress(ctx, half)
+		return s.getIgnoringDamage(ctx, half)
 	})
 	return slices.Concat(halves...), err
 }

@@ -98,3 +98,36 @@ func TestSeekDoesNotStartAJobBesideItsRetry(t *testing.T) {
 		f.want("jobs that start, and the state", []any{f.work(10), f.job(id).State}, "[[] succeeded]")
 	})
 }
+
+func TestSeekReplaysARetriedJobOnce(t *testing.T) {
+	for _, c := range []struct {
+		name                string
+		beforeSeek, andThen func(f *fixture, id string)
+		runs                int
+		state               string
+	}{
+		{name: "waiting", runs: 1, state: wire.JobSucceeded},
+		{name: "finished", beforeSeek: func(f *fixture, _ string) { f.workOnce(1) }, runs: 1, state: wire.JobSucceeded},
+		{name: "cancelled before", beforeSeek: func(f *fixture, id string) { f.cancel(id) }, state: wire.JobCancelled},
+		{name: "cancelled after", andThen: func(f *fixture, id string) { f.cancel(id) }, state: wire.JobCancelled},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			runOnEachProfile(t, settings{}, func(f *fixture) {
+				id := f.submit(1, "")[0]
+				f.failAndRetry(id, f.claim(1)[0])
+				if c.beforeSeek != nil {
+					c.beforeSeek(f, id)
+				}
+				f.seek()
+				if c.andThen != nil {
+					c.andThen(f, id)
+				}
+				jobs := f.claim(10)
+				for _, job := range jobs {
+					f.want("the result", f.succeed(job.Receipt), "ok")
+				}
+				f.want("the runs, later ones, and the state", []any{len(jobs), f.work(10), f.job(id).State}, []any{c.runs, "[]", c.state})
+			})
+		})
+	}
+}

@@ -194,7 +194,8 @@ func (q *query) readCursor(ctx context.Context, index *snapshot) (Outcome, error
 		return Outcome{}, err
 	}
 	out := q.describe(status)
-	if out.State == wire.JobPending {
+	// A job queue's replay does not run the earlier message of a retried job, so the retry decides.
+	if out.State == wire.JobPending && (!q.sub.JobQueue || !index.wasRedriven()) {
 		return out, nil
 	}
 	if err := q.confirm(ctx, index); err != nil {
@@ -202,7 +203,6 @@ func (q *query) readCursor(ctx context.Context, index *snapshot) (Outcome, error
 	}
 	// A record from before a seek still applies unless the job has run again.
 	inRound := seg != nil && !q.sub.StartsAfter(seg) && q.job.Offset >= q.sub.Cut[seg.ID]
-	// A replay ends a job's earlier message without a record if the job's retry was running.
 	ranAgain := inRound && status.State == backlog.MessageFinished && (!q.sub.JobQueue || !index.wasRedriven())
 	switch {
 	case index.rec != nil && !ranAgain:

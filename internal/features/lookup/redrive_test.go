@@ -211,8 +211,8 @@ func TestRetryAfterASeek(t *testing.T) {
 		f.wantRetry(id, true, wire.JobPending)
 		f.wait(time.Second)
 		f.Must(f.Topics.Seek(f.t.Context(), f.jobs, worker, topics.Start{Kind: topics.StartEarliest}))
-		if out := f.wantJob(id, "pending queued key=0 attempts=0"); out.Job.String() != id {
-			f.t.Errorf("the job is %s, want %s", out.Job, id)
+		if out := f.wantJob(id, "pending queued key=0 attempts=0"); out.Job.String() == id {
+			f.t.Errorf("the job is the message %s, want its retry", out.Job)
 		}
 		f.reject("again", f.claim(1)...)
 		f.wantJob(id, "dead_lettered key=0 attempts=1 again")
