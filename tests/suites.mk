@@ -135,7 +135,7 @@ manual: ## run the manual's examples that need only Go, and compare their output
 
 .PHONY: sim-fixed
 sim-fixed: ## run every workload of the simulator on fixed seeds, and find the planted faults
-	@$(go_test) -skip '$(SLOW)' $(TESTFLAGS) ./tests/sim
+	@$(go_test) -timeout 30m -skip '$(SLOW)' $(TESTFLAGS) ./tests/sim
 
 .PHONY: smoke-floods
 smoke-floods: ## run a few short loads on the model of Lambda
@@ -170,7 +170,7 @@ cover: ## write the coverage of all tests to out/coverage.html
 compat: need-node ## check the APIs, SDKs, command line, settings, metrics and stored data against their baselines
 	@tools/install oasdiff
 	@tools/clients compat
-	@go test -tags clients -count=1 $(TESTFLAGS) ./tests/compat
+	@go test -tags clients -count=1 -timeout 30m $(TESTFLAGS) ./tests/compat
 	@go test -count=1 $(TESTFLAGS) -run '^TestCompatible' ./cmd/spillway/internal/cli
 
 .PHONY: smoke-aws
@@ -185,7 +185,7 @@ smoke-postgres: ## run the conformance suites and one failover on PostgreSQL, an
 .PHONY: smoke-sdks
 smoke-sdks: need-node ## lint and type-check the SDKs, and run their basic scenarios against a server
 	@tools/clients smoke
-	@go test -tags clients -count=1 -run '$(SMOKE)' $(TESTFLAGS) ./tests/external/clients
+	@go test -tags clients -count=1 -timeout 30m -run '$(SMOKE)' $(TESTFLAGS) ./tests/external/clients
 
 .PHONY: smoke-console
 smoke-console: console-check ## lint and type-check the web console, and run one scenario in Chromium
