@@ -157,13 +157,7 @@ func (c *claimPass) endMarked(ctx context.Context, marked []plannedClaim, record
 
 // endUnrecorded takes claimed jobs out of their cursors, without an outcome in the totals or the job index.
 func (c *claimPass) endUnrecorded(ctx context.Context, claims []plannedClaim) error {
-	var receipts []queue.Receipt
-	for i := range claims {
-		for _, part := range claims[i].claim.Parts {
-			receipts = append(receipts, queue.Receipt{Segment: claims[i].seg.ID, Claim: claims[i].claim.ID, Lo: part.Lo, Hi: part.Hi})
-		}
-	}
-	sets, errs, err := c.s.receiptSets(ctx, c.m, c.sub, receipts)
+	sets, errs, err := c.s.receiptSets(ctx, c.m, c.sub, receiptsOfClaims(claims))
 	if err != nil {
 		return err
 	}
@@ -171,6 +165,15 @@ func (c *claimPass) endUnrecorded(ctx context.Context, claims []plannedClaim) er
 	settleAll(ctx, sets, errs, a)
 	settleCancelled(ctx, sets, errs, a) // a cancel that has read the cursor after the claim takes the job for a running one
 	return cmp.Or(slices.DeleteFunc(errs, func(err error) bool { return queue.CodeOf(err) == queue.CodeClaimLost })...)
+}
+
+func receiptsOfClaims(claims []plannedClaim) (receipts []queue.Receipt) {
+	for i := range claims {
+		for _, part := range claims[i].claim.Parts {
+			receipts = append(receipts, queue.Receipt{Segment: claims[i].seg.ID, Claim: claims[i].claim.ID, Lo: part.Lo, Hi: part.Hi})
+		}
+	}
+	return receipts
 }
 
 // appendWithProgress appends a delivery to dst. Each job that has progress gets a delivery of its own.

@@ -36,20 +36,28 @@ func (c *claimPass) awaitSeek(ctx context.Context) {
 	c.superseded = err == nil
 }
 
-// revertIfMoved takes back the deliveries of a result if a seek has begun since the request opened its subscription, and reports that. The
-// seek may have missed their claims. It reads the store only if the cached map has expired. A dispatcher checks this before each call.
-func (p *longPoll) revertIfMoved(ctx context.Context, result *Claimed) (bool, error) {
-	if len(result.Deliveries) == 0 || p.s.forDispatcher {
+// hasMoved reports whether a seek has begun since the request opened its subscription, and so may have missed its claims. It is true after
+// an error. The process that has written the claims checks this, because its cached map is seldom old enough to need a read.
+func (p *longPoll) hasMoved(ctx context.Context) (bool, error) {
+	m, err := p.s.Catalog.Open(ctx, p.req.topic)
+	if queue.Is(err, queue.KindNotFound) {
 		return false, nil
 	}
-	m, err := p.s.Catalog.Open(ctx, p.req.topic)
-	switch {
-	case queue.Is(err, queue.KindNotFound):
+	if err != nil {
+		return true, err
+	}
+	sub := m.Subscriptions[p.sub.Name]
+	return m.ID() == p.m.ID() && sub != nil && (sub.ID != p.sub.ID || sub.Seek != nil), nil
+}
+
+// revertIfMoved takes back the deliveries of a result after a seek, and reports that. A dispatcher checks for one before each call instead.
+func (p *longPoll) revertIfMoved(ctx context.Context, result *Claimed) (bool, error) {
+	if len(result.Deliveries) == 0 || p.s.forDispatcher || p.claimedAtOwner {
 		return false, nil
-	case err == nil:
-		if sub := m.Subscriptions[p.sub.Name]; m.ID() != p.m.ID() || sub == nil || sub.ID == p.sub.ID && sub.Seek == nil {
-			return false, nil
-		}
+	}
+	moved, err := p.hasMoved(ctx)
+	if !moved {
+		return false, nil
 	}
 	receipts := make([]queue.Receipt, len(result.Deliveries))
 	for i := range result.Deliveries {

@@ -44,6 +44,8 @@ type longPoll struct {
 	peer *peerPoll
 	// owner is the result of Router.Owner when the request was last routed, or nil without a router.
 	owner *ownership.ServerID
+	// claimedAtOwner is set if the result's claims come from that server.
+	claimedAtOwner bool
 
 	// acks are the request's receipts until the first attempt has ended, and acked their results afterwards.
 	acks  *piggybackedAcks

@@ -72,6 +72,7 @@ func (p *longPoll) runAtOwner(ctx context.Context) (_ Claimed, done bool, err er
 		if len(result.Deliveries) == 0 && err == nil {
 			return Claimed{}, false, nil // no body is readable, but those of later messages may be
 		}
+		p.claimedAtOwner = true
 		s.consumers.NoteRequest(p.sub.ID, p.in.Consumer)
 	case ctx.Err() != nil:
 		return Claimed{}, true, meta.Canceled(ctx, "claim")

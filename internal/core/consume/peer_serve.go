@@ -130,6 +130,13 @@ func (s *Service) ServeClaim(ctx context.Context, request []byte) ([]byte, error
 		s.revertClaims(ctx, poll.peer.claims)
 		return ownership.Encode(reply)
 	}
+	if len(poll.peer.claims) > 0 {
+		if moved, _ := poll.hasMoved(ctx); moved { // after an error, the sender makes an attempt of its own
+			s.Revert(ctx, call.Request.Topic, call.Request.Subscription, receiptsOfClaims(poll.peer.claims), nil)
+			reply.Outdated = true
+			return ownership.Encode(reply)
+		}
+	}
 	reply.Result = &result
 	return s.encodeClaims(&reply, poll.peer.claims)
 }

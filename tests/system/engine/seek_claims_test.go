@@ -323,6 +323,15 @@ func TestSeekOvertakesARequest(t *testing.T) {
 			q.ack(got)
 		})
 	})
+	t.Run("forwarded claim", func(t *testing.T) {
+		simulateSeeks(t, system.PostgreSQL(), topics.SubscriptionConfig{}, func(q soughtQueue) {
+			q.send("a")
+			owner := routerTo{overtaken(q)}
+			got := testsys.Receipts(q.NewProcess(func(d *system.Deps) { d.Router = owner }).Claim("t", "s", 1))
+			q.wantClaimed("beside the slow claim", 1-len(got))
+			q.ack(got)
+		})
+	})
 	t.Run("ack", func(t *testing.T) {
 		simulateSeeks(t, system.Lambda(), topics.SubscriptionConfig{}, func(q soughtQueue) {
 			q.send("a")
