@@ -105,7 +105,7 @@ func (p *plan) keptKeys(ctx context.Context) (map[logview.KeyHash]int, error) {
 // mayBeReplayed yields the jobs of a claim that may have been sent before a seek.
 func (c *claimPass) mayBeReplayed(pc *plannedClaim) iter.Seq[queue.MessageID] {
 	return func(yield func(queue.MessageID) bool) {
-		if c.sub.Round.Number <= 1 {
+		if !c.sub.Policy().MayReplay {
 			return
 		}
 		for i := range pc.runs {

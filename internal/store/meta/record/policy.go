@@ -17,6 +17,8 @@ type Policy struct {
 	CountsOutcomes bool
 	// ReportsEnd says that a claim which reaches the end of a sealed topic must report that before it responds.
 	ReportsEnd bool
+	// MayReplay says that a seek has begun a further round, which may reach jobs that have ended before.
+	MayReplay bool
 
 	trigger *Trigger
 }
@@ -30,6 +32,7 @@ func (s *Subscription) Policy() Policy {
 		DispatcherFilterBytes: s.Trigger.FilterBytes(),
 		CountsOutcomes:        s.CountsJobs(),
 		ReportsEnd:            s.AwaitsAnnouncement(),
+		MayReplay:             s.Round.Number > 1,
 		trigger:               s.Trigger,
 	}
 }

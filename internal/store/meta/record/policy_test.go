@@ -26,6 +26,7 @@ func TestPolicy(t *testing.T) {
 		"forward":         {sub: triggered(func(t *Trigger) { t.Topic = "to" }), want: Policy{Dispatched: true, Forwards: true}},
 		"filter policy":   {sub: triggered(func(t *Trigger) { t.SNS.FilterPolicy = "{}" }), want: Policy{Dispatched: true, DispatcherFilterBytes: 2}},
 		"round":           {sub: Subscription{Round: Round{ID: "r"}}, want: Policy{CountsOutcomes: true, ReportsEnd: true}},
+		"second round":    {sub: Subscription{Round: Round{ID: "r", Number: 2, Announced: 1}}, want: Policy{CountsOutcomes: true, MayReplay: true}},
 		"announced round": {sub: Subscription{Round: Round{ID: "r", Announced: 1}}, want: Policy{CountsOutcomes: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
