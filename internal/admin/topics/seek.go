@@ -52,7 +52,7 @@ func (s *Service) Seek(ctx context.Context, topic, name string, start Start, che
 			return nil, err
 		}
 		sub, err := s.FinishSeek(ctx, m, begun)
-		if queue.Is(err, queue.KindNotFound) { // the deletion has come after the seek
+		if queue.Is(err, queue.KindNotFound) { // the subscription was deleted after the seek had been stored
 			return movedBy(begun, seek), nil
 		}
 		return sub, queue.Unsure(err, true)
@@ -126,7 +126,7 @@ func movedBy(sub *record.Subscription, seek *record.PendingSeek) *record.Subscri
 // FinishSeek completes the pending seek of a subscription, unless another call does that first, and returns the subscription. Any number
 // of processes may call it at once. Errors are as for UpdateSubscription.
 func (s *Service) FinishSeek(ctx context.Context, m *catalog.Map, begun *record.Subscription) (sub *record.Subscription, _ error) {
-	// A claim checks its cache after its write, so from here on none is delivered that the following reads could miss.
+	// Wait until every process sees the pending seek. A claim that is written later is reverted, so the reads below find all others.
 	if err := s.propagate(ctx, m); err != nil {
 		return nil, err
 	}

@@ -36,8 +36,8 @@ func (c *claimPass) awaitSeek(ctx context.Context) {
 	c.superseded = err == nil
 }
 
-// hasMoved reports whether a seek has begun since the request opened its subscription, and so may have missed its claims. It is true after
-// an error. The process that has written the claims checks this, because its cached map is seldom old enough to need a read.
+// hasMoved reports whether a seek has begun since the request opened its subscription, and so may have missed its claims. On an error it
+// returns true. Call it in the process that wrote the claims: its topic cache is usually fresh, so this needs no read.
 func (p *longPoll) hasMoved(ctx context.Context) (bool, error) {
 	m, err := p.s.Catalog.Open(ctx, p.req.topic)
 	if queue.Is(err, queue.KindNotFound) {

@@ -229,7 +229,7 @@ func (s *Service) unfinished(
 
 // cursorState is what the records of a cursor hold. Its ranges are in no particular order, and may overlap or be empty.
 type cursorState struct {
-	// claimed is the part of unfinished that is in claims, and running that in live ones. next is the first offset that no claim has passed.
+	// claimed is the part of unfinished that is in claims, and running is the part in unexpired claims. next is the first offset that no claim has passed.
 	unfinished, claimed, running []record.OffsetRange
 	next                         queue.Offset
 	hasLeaves                    bool

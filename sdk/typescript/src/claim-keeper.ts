@@ -2,9 +2,9 @@
 
 /** Extends the claims of one consumer from another thread, whenever `beat` has not been called for a while. */
 export interface ClaimKeeper {
-  /** Adds a claim that waits for its handler. It is not extended, but excused, so that its expiry costs no attempt. */
+  /** Adds a claim that waits for its handler. If the event loop blocks, the claim expires without costing an attempt. */
   add(receipt: string): void;
-  /** Takes effect at once, without a turn of the event loop. */
+  /** Marks a claim as running, so that it is extended. Takes effect at once, without a turn of the event loop. */
   start(receipt: string): void;
   remove(receipts: string[]): void;
   /** Shows that the event loop runs. */
