@@ -163,21 +163,21 @@ linters:
           files: ["${config-path}/internal/aws/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "aws imports only the engine, store and lib"}]
           allow: [*queue, *api, *lib, *store, *core, *admin, *features, *monitor, &aws github.com/spillway-mq/spillway/internal/aws]
-        jobs:
+        background:
           list-mode: lax
-          files: ["${config-path}/internal/jobs/**", "!$test"]
+          files: ["${config-path}/internal/background/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "jobs import only the engine, store and lib"}]
-          allow: [*queue, *batch, *api, *lib, *store, *core, *admin, *features, *monitor, &jobs github.com/spillway-mq/spillway/internal/jobs]
+          allow: [*queue, *batch, *api, *lib, *store, *core, *admin, *features, *monitor, &background github.com/spillway-mq/spillway/internal/background]
         system:
           list-mode: lax
           files: ["${config-path}/internal/system/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "system imports no transport, server or program"}]
-          allow: [*queue, *lib, *store, *core, *admin, *features, *monitor, *jobs, &system github.com/spillway-mq/spillway/internal/system]
+          allow: [*queue, *lib, *store, *core, *admin, *features, *monitor, *background, &system github.com/spillway-mq/spillway/internal/system]
         transport:
           list-mode: lax
           files: ["${config-path}/internal/transport/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "transport imports no server or program"}]
-          allow: [*queue, *batch, *api, *lib, *store, *core, *admin, *features, *monitor, *aws, *jobs, *system,
+          allow: [*queue, *batch, *api, *lib, *store, *core, *admin, *features, *monitor, *aws, *background, *system,
             github.com/spillway-mq/spillway/internal/transport, github.com/spillway-mq/spillway/docs]
         server:
           list-mode: lax
@@ -270,7 +270,7 @@ linters:
         drivers:
           list-mode: lax
           files: ["${config-path}/internal/core/**", "${config-path}/internal/admin/**", "${config-path}/internal/features/**",
-            "${config-path}/internal/monitor/**", "${config-path}/internal/jobs/**", "${config-path}/internal/system/**",
+            "${config-path}/internal/monitor/**", "${config-path}/internal/background/**", "${config-path}/internal/system/**",
             "${config-path}/pkg/client/*.go", "!$test"]
           deny:
             - {pkg: github.com/aws, desc: &portable "this code runs on any store, so it imports no driver and no AWS library"}

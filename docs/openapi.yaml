@@ -4711,7 +4711,7 @@ components:
         version: { type: string }
         address: { type: string, description: The URL at which other servers call this one. }
         load: { type: number, description: The requests per second that the server receives from clients for segments. }
-        leader: { type: boolean, description: Whether the server runs the background jobs. }
+        leader: { type: boolean, description: Whether the server runs the background tasks. }
         self: { type: boolean, description: Whether this is the responding server. }
         ownership: { $ref: "#/components/schemas/Ownership" }
         segments:

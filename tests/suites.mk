@@ -26,7 +26,7 @@ EXTRA_PACKAGES := /tools/|/tests/support/|/oteltrace$$
 # The packages of `postgres` that run alone, because they hold a rate of messages and limit the time of a recovery.
 TIMED_PACKAGES := /tests/crash/
 # The packages of `race` and `stress`: those whose goroutines share state in a server or a client.
-CONCURRENT_PACKAGES := /internal/(server|system|jobs(/compact)?|transport/(rest|sqsapi)|lib/(keylock|notify|tasks))$$|/pkg/client$$
+CONCURRENT_PACKAGES := /internal/(server|system|background(/compact)?|transport/(rest|sqsapi)|lib/(keylock|notify|tasks))$$|/pkg/client$$
 CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/(produce|consume|catalog|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
 # The quick tests that `race` leaves to `race-all`. They repeat one path for each fault or for many megabytes, which is slow under the detector.
 REPETITIVE := (Each|Every)Step|^TestSnapshotIsDueOnlyIfItShortensARestore$$|^TestTextWithTooManyEscapesIsSentInBase64$$|^TestResponseEndsAtItsEncodedLimit$$

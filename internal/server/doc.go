@@ -1,5 +1,5 @@
 // Package server runs one Spillway process on the stores that it is given: the listener, the HTTP and SQS APIs,
-// metrics, background jobs and graceful shutdown.
+// metrics, background tasks and graceful shutdown.
 //
 // Invariants:
 //   - The server listens on a non-loopback address only if it requires credentials, or if the caller confirms that

@@ -114,11 +114,11 @@ func (s *Server) activate(set *serviceSet) {
 	set.installAPI(&s.reloaded, s.cert)
 	s.services.Store(set)
 	if set.journal != nil {
-		set.jobs.Go(func() {
+		set.tasks.Go(func() {
 			s.losses.Run(set.lifetime, set.journal, lossreport.Stores{Meta: set.records, Blob: set.objects})
 		})
 	}
-	set.startJobs()
+	set.startTasks()
 	s.dispatchers.Go(func() { set.triggers.run(set.sys.Triggers) })
 	s.background.Go(func() {
 		select {

@@ -69,7 +69,7 @@ type Server struct {
 	dispatchers     sync.WaitGroup
 
 	draining atomic.Bool
-	// stop ends lifetime, which cancels the background jobs. done is closed when the listener has stopped.
+	// stop ends lifetime, which cancels the background tasks. done is closed when the listener has stopped.
 	lifetime   context.Context //nolint:containedctx // the lifetime of the jobs, not the context of a call
 	stop       context.CancelFunc
 	background sync.WaitGroup
@@ -176,7 +176,7 @@ func (a ConfigAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // Records returns the store behind the API, in which the caller may note what it has configured. It must not be kept.
 func (a ConfigAPI) Records() meta.Store { return a.services().records }
 
-// serve starts the background jobs and begins to serve requests.
+// serve starts the background tasks and begins to serve requests.
 func (s *Server) serve(first *serviceSet, listener net.Listener) {
 	o := &s.options
 	s.mu.Lock()
@@ -315,7 +315,7 @@ func (s *Server) Close(ctx context.Context) error {
 		<-s.done
 		s.stopReverts()
 		s.background.Wait()
-		last.jobs.Wait()
+		last.tasks.Wait()
 		finishHandover()
 		last.stop()
 		err = errors.Join(err, s.tasks.Wait(ctx))

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/background/cluster"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
-	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"

@@ -9,13 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/background"
+	"github.com/spillway-mq/spillway/internal/background/compact"
 	"github.com/spillway-mq/spillway/internal/console"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/ownership"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/activity"
-	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/monitor/lossreport"
@@ -29,7 +29,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// serviceSet is all of a server that uses the stores: the services with their caches, the APIs and the background jobs.
+// serviceSet is all of a server that uses the stores: the services with their caches, the APIs and the background tasks.
 // A failover replaces it as a whole (see failover.go). So does a reset (see testmode.go). Otherwise a server has only one.
 type serviceSet struct {
 	stores Binding
@@ -38,7 +38,7 @@ type serviceSet struct {
 	objects blob.Store
 
 	sys         *system.System
-	worker      *jobs.Worker
+	worker      *background.Worker
 	triggers    *triggerRunner
 	peers       *peers                // nil unless the storage is shared
 	journal     *lossreport.Journal   // nil unless the storage can fail over
@@ -53,7 +53,7 @@ type serviceSet struct {
 	// lifetime ends when the server stops or the service set is replaced. That cancels the jobs.
 	lifetime context.Context //nolint:containedctx // the lifetime of the jobs, not the context of a call
 	cancel   context.CancelFunc
-	jobs     sync.WaitGroup
+	tasks    sync.WaitGroup
 	// stopRelay is called after the last request, whose messages other processes should still hear of.
 	stopRelay func()
 }
@@ -115,13 +115,13 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 		set.gateMonitor = diagnose.NewGateMonitor(sys.Diagnose, time.Now, s.hasOutboxes)
 	}
 	set.stopRelay = sys.StartRelay()
-	var handover *jobs.Handover
+	var handover *background.Handover
 	if o.Profile.Shared && !o.Profile.SaveMonitorCalls {
-		handover = &jobs.Handover{
+		handover = &background.Handover{
 			Meta: set.records, IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, Timers: timers, Announced: handovers,
 		}
 	}
-	set.worker = jobs.New(jobs.Deps{
+	set.worker = background.New(background.Deps{
 		Maintenance: sys.Maintenance, Schedules: sys.Schedules, Redrive: sys.Redrive, Delay: sys.Delay, Compact: sys.Compact, Scale: sys.Scale,
 		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, Timers: timers, Leases: leases, Logger: o.Logger,
 		PaidCalls: o.Profile.SaveMonitorCalls, Handover: handover,
@@ -180,13 +180,13 @@ func (set *serviceSet) newConfigAPI(account string, dispatching bool) http.Handl
 	return rest.New(set.sys, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})
 }
 
-// startJobs starts the background jobs.
-func (set *serviceSet) startJobs() {
-	set.jobs.Go(func() { set.worker.Run(set.lifetime) })
-	set.jobs.Go(func() { set.sys.Presence.Run(set.lifetime) })
-	set.jobs.Go(func() { set.sys.Overview.Run(set.lifetime) })
+// startTasks starts the background tasks.
+func (set *serviceSet) startTasks() {
+	set.tasks.Go(func() { set.worker.Run(set.lifetime) })
+	set.tasks.Go(func() { set.sys.Presence.Run(set.lifetime) })
+	set.tasks.Go(func() { set.sys.Overview.Run(set.lifetime) })
 	if set.peers != nil {
-		set.jobs.Go(func() { set.peers.member.Run(set.lifetime) })
+		set.tasks.Go(func() { set.peers.member.Run(set.lifetime) })
 	}
 }
 
@@ -194,7 +194,7 @@ func (set *serviceSet) startJobs() {
 func (set *serviceSet) stop() {
 	set.cancel()
 	set.sys.Hub.Close()
-	set.jobs.Wait()
+	set.tasks.Wait()
 	set.stopRelay()
 	if set.peers != nil {
 		set.peers.client.Close()

@@ -13,7 +13,7 @@ func (s *System) listeners(d *Deps, waker *trigger.Waker) []meta.Listener {
 	// Log, count and remember the damaged records that any call encounters.
 	all := []meta.Listener{s.Damage.Listener()}
 	if d.Profile.ActivityIndex {
-		// Before an append or a change of a topic, record it in the activity index, so that the background jobs find its work.
+		// Before an append or a change of a topic, record it in the activity index, so that the background tasks find its work.
 		all = append(all, s.Activity.Listener())
 	}
 	if d.Timers != nil {

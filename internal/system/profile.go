@@ -47,7 +47,7 @@ func Lambda() Profile {
 // messages. The zero value describes a single process that uses none of these mechanisms.
 type Profile struct {
 	// Shared means that other processes use the stores too. A change of a topic then waits until their caches have
-	// expired, and a server takes leases for its background jobs.
+	// expired, and a server takes leases for its background tasks.
 	Shared bool
 	// PayloadTTL means that the metadata store deletes payload records at the time in their IDs, as DynamoDB does.
 	// Without it, payload records stay until the compactor deletes them.
@@ -86,7 +86,7 @@ type Profile struct {
 	TuneForDynamoDB bool
 	// SaveCompactorCalls leaves topics of up to 14 days unmerged, and payload records to expire (see compact.Deps.PaidCalls).
 	SaveCompactorCalls bool
-	// SaveMonitorCalls makes the overview, and a server's metrics and background jobs, poll the stores less often.
+	// SaveMonitorCalls makes the overview, and a server's metrics and background tasks, poll the stores less often.
 	// The lists of consumers are also updated less often (see presence.Deps.PaidCalls).
 	SaveMonitorCalls bool
 	// ActivityIndex maintains and uses the activity index. All processes that send messages or

@@ -3,7 +3,7 @@ package system
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/background/scale"
 )
 
 // RenewReport is the result of RenewSegments. Its caller must show the damaged topics, which are no error.

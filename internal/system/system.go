@@ -5,7 +5,7 @@
 // Nothing here depends on which store drivers are used. Two systems on the same stores share nothing else: each has its
 // own clock, ID source and caches.
 //
-// The package does not open stores, listen or run background jobs.
+// The package does not open stores, listen or run background tasks.
 package system
 
 import (
@@ -17,6 +17,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/audit"
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background/compact"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
+	"github.com/spillway-mq/spillway/internal/background/scale"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/inuse"
@@ -39,10 +43,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/features/result"
 	"github.com/spillway-mq/spillway/internal/features/schedule"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
-	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/monitor/overview"

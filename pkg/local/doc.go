@@ -1,5 +1,5 @@
 // Package local embeds a Spillway server in a Go program. It is the server of "spillway serve" on a data folder: the
-// HTTP and SQS APIs, metrics, triggers and background jobs. The package also backs up and restores a data
+// HTTP and SQS APIs, metrics, triggers and background tasks. The package also backs up and restores a data
 // folder. For a server in a test, see package spillwaytest.
 //
 // A data folder holds all state: objects/, meta.db with its write-ahead log, and url.key. Only one process can use it

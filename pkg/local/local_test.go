@@ -37,7 +37,7 @@ func start(t *testing.T, o local.Options) *server {
 	return startOn(t, o, nil, http.DefaultClient)
 }
 
-// startInMemory starts a server in a synctest bubble, and waits until its background jobs are idle.
+// startInMemory starts a server in a synctest bubble, and waits until its background tasks are idle.
 func startInMemory(t *testing.T, o local.Options) *server {
 	t.Helper()
 	listener := memnet.Listen()

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/features/activity"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -77,7 +77,7 @@ func (s *scenario) runTick() {
 		Meta: s.records, Blob: s.objects, Clock: s.now, Profile: system.Profile{ActivityIndex: true},
 		Triggers: trigger.Hooks{Wake: func(e trigger.Event) { woken <- e }},
 	})
-	_, err = leader.Maintenance.Run(ctx, maintenance.Options{Jobs: map[queue.TopicID]maintenance.Job{
+	_, err = leader.Maintenance.Run(ctx, maintenance.Options{Tasks: map[queue.TopicID]maintenance.Task{
 		activity.Schedules: func(ctx context.Context) (queue.Millis, error) {
 			report, err := leader.Schedules.Run(ctx)
 			return report.Next, err

@@ -51,7 +51,7 @@ func TestMetrics(t *testing.T) {
 // that dashboards filter by.
 func describeMetrics(exposition []byte) (lines []string) {
 	labelValue := regexp.MustCompile(`="[^"]*"`)
-	// Which other store operations occur depends on the timing of the background jobs.
+	// Which other store operations occur depends on the timing of the background tasks.
 	enumeratedLabel := regexp.MustCompile(`\b(action|direction|failed|route)="[^"]*"|operation="(append|take|settle|transact|put [^"]+)"`)
 	for _, line := range splitLines(exposition) {
 		if declaration, ok := strings.CutPrefix(line, "# TYPE spillway_"); ok {

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/background/compact"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
@@ -40,7 +40,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/repacktest"
 )
 
-// node is an in-process server on a data folder, with a manual clock and no background jobs. It keeps its records in
+// node is an in-process server on a data folder, with a manual clock and no background tasks. It keeps its records in
 // the folder's meta.db, or in an emulated DynamoDB table.
 type node struct {
 	http.Handler
@@ -160,7 +160,7 @@ func callDynamoDB(t *testing.T, table *dynamotest.Server, name string, in any) [
 // advance moves the clock forward.
 func (n *node) advance(d time.Duration) { n.clock.Add(int64(d)) }
 
-// step is a request or a run of background jobs, together with its response. Its JSON form is a line of a transcript.
+// step is a request or a run of background tasks, together with its response. Its JSON form is a line of a transcript.
 type step struct {
 	// After is the number of seconds by which the clock advances before the step.
 	After float64 `json:"after,omitempty"`
@@ -262,7 +262,7 @@ func (n *node) mustDo(t *testing.T, out any, request, body string, headers ...st
 	}
 }
 
-// runJobs runs the background jobs of a server once: promotion, compaction and scaling.
+// runJobs runs the background tasks of a server once: promotion, compaction and scaling.
 func (n *node) runJobs(t *testing.T) {
 	t.Helper()
 	ctx := t.Context()

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/activity"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -17,7 +17,7 @@ import (
 func (s *scenario) activityIndex() {
 	// The jobs only keep their entries, because the scenario has left their work for later versions.
 	due := func(context.Context) (queue.Millis, error) { return queue.MillisOf(s.now()), nil }
-	options := maintenance.Options{Jobs: map[queue.TopicID]maintenance.Job{activity.Schedules: due, activity.Requests: due}}
+	options := maintenance.Options{Tasks: map[queue.TopicID]maintenance.Task{activity.Schedules: due, activity.Requests: due}}
 	// A pass completes the index only some minutes after the first one. Advancing the node's clock would age the other data.
 	for _, ago := range []time.Duration{5 * time.Minute, 0} {
 		clock := func() time.Time { return s.now().Add(-ago) }

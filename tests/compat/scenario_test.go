@@ -507,7 +507,7 @@ func (s *scenario) statusSteps() (steps []step) {
 	return steps
 }
 
-// finalSteps returns the last steps: they advance the clock, run the background jobs, and drain every subscription.
+// finalSteps returns the last steps: they advance the clock, run the background tasks, and drain every subscription.
 func (s *scenario) finalSteps() (steps []step) {
 	steps = append(steps, step{Do: "work", After: 4000})
 	steps = append(steps, s.statusSteps()...)

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background/compact"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/activity"
 	"github.com/spillway-mq/spillway/internal/features/framing"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -179,7 +179,7 @@ func (a *activities) tick(budget time.Duration) bool {
 	}
 	var report maintenance.Report
 	return a.call(fmt.Sprint("tick with the budget ", budget), func(ctx context.Context, s *system.System) (err error) {
-		report, err = s.Maintenance.Run(ctx, maintenance.Options{Budget: budget, CheckInterval: 30 * time.Second, Jobs: map[queue.TopicID]maintenance.Job{
+		report, err = s.Maintenance.Run(ctx, maintenance.Options{Budget: budget, CheckInterval: 30 * time.Second, Tasks: map[queue.TopicID]maintenance.Task{
 			activity.Schedules: func(ctx context.Context) (queue.Millis, error) {
 				rep, err := s.Schedules.Tick(ctx)
 				return rep.Next, err

@@ -264,7 +264,7 @@ func (d *database) stopFormerPrimaries() {
 	}
 }
 
-// heal resumes replication, stops the former primaries and the background jobs, and ends all hanging requests.
+// heal resumes replication, stops the former primaries and the background tasks, and ends all hanging requests.
 func (d *database) heal() {
 	d.w.quiesce()
 	d.catchUp()

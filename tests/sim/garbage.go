@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/background/compact"
+	"github.com/spillway-mq/spillway/internal/background/compact/compacttest"
 	"github.com/spillway-mq/spillway/internal/core/segment"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/jobs/compact/compacttest"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/cursorgroup"
 	"github.com/spillway-mq/spillway/internal/store/lease"

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/background/scale"
 	"github.com/spillway-mq/spillway/internal/features/logread"
 	"github.com/spillway-mq/spillway/internal/features/schedule"
-	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"

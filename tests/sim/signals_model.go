@@ -191,7 +191,7 @@ func (s offsetState) deliverable(sub *record.Subscription, now queue.Millis) boo
 
 func (m *model) firstDueEntry(topic *record.Topic, now queue.Millis) string {
 	if topic.Config.DefaultDelay == 0 && now >= topic.DelayedUntil {
-		return "" // the entry of a stalled writer is left to the background job
+		return "" // the entry of a stalled writer is left to the background task
 	}
 	page, err := record.QueryDelayed(m.w.background(), m.w.rawMeta, topic.ID, topic.DelayShards, meta.Range{To: record.DelayedEnd, Limit: 10})
 	if err != nil {

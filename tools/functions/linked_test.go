@@ -28,7 +28,7 @@ func importedBy() map[string]string {
 	add(all, "", "functions/internal/host internal/system internal/lib/ pkg/queue pkg/batch pkg/httpapi/ docs")
 	add(all, "internal/", "core/ admin/ features/ monitor/diagnose monitor/overview")
 	add(all, "internal/aws/", "cloud emf event grant invoke lambdacpu partition preset secret transient")
-	add(all, "internal/jobs/", "compact fsck maintenance scale")
+	add(all, "internal/background/", "compact fsck maintenance scale")
 	add(all, "internal/store/", "blob blob/s3blob meta meta/driver meta/dynamometa meta/record")
 	add(all, "internal/store/", "bucketowner copyhold cursorgroup damage diskspace lease meter primary storeformat")
 	add(all, "internal/transport/", "forwarded rest sqsmsg sqsqueue strictjson")
@@ -119,14 +119,14 @@ func TestLinkedCode_Slow(t *testing.T) {
 	dir := t.TempDir()
 	goForLambda(t, "build", "-tags", tags, "-ldflags", "-s -w", "-o", dir, "../../functions/...")
 	linkedBy := map[string][]string{
-		"transport/rest.New":                   {"consume", "leader", "produce", "provider"},
-		"core/consume.(*Service).Ack":          {"consume", "leader", "produce", "provider", "sqs"},
-		"features/trigger.(*Service).Dispatch": {"consume"},
-		"features/redrive.(*Service).Run":      {"leader"},
-		"features/schedule.(*Service).Tick":    {"leader"},
-		"jobs/scale.(*Service).RunUntilDone":   {"leader"},
-		"jobs/compact.(*Service).Run":          {"compactor"},
-		"jobs/fsck.Check":                      nil,
+		"transport/rest.New":                       {"consume", "leader", "produce", "provider"},
+		"core/consume.(*Service).Ack":              {"consume", "leader", "produce", "provider", "sqs"},
+		"features/trigger.(*Service).Dispatch":     {"consume"},
+		"features/redrive.(*Service).Run":          {"leader"},
+		"features/schedule.(*Service).Tick":        {"leader"},
+		"background/scale.(*Service).RunUntilDone": {"leader"},
+		"background/compact.(*Service).Run":        {"compactor"},
+		"background/fsck.Check":                    nil,
 	}
 	for _, function := range []string{"compactor", "consume", "leader", "produce", "provider", "sqs"} {
 		binary, err := os.ReadFile(filepath.Join(dir, function))

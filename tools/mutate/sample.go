@@ -29,8 +29,8 @@ var deliveryCode = []target{
 	{"internal/store/cursorgroup", ``, []string{"internal/features/trigger"}},
 	{"internal/features/delay", `^(chunk|coalesce|promote)`, []string{"tests/system/engine"}},
 	{"internal/features/trigger", `^(forwarder|fanout_(commit|cursor_groups|pending))`, []string{"tests/system/engine"}},
-	{"internal/jobs/compact", `^retention(_(bodies|drop|pages|payloads|shared))?\.`, []string{"tests/system/engine"}},
-	{"internal/jobs/compact", `^(gc|holders|sweep_orphans)`, []string{"tests/system/engine"}},
+	{"internal/background/compact", `^retention(_(bodies|drop|pages|payloads|shared))?\.`, []string{"tests/system/engine"}},
+	{"internal/background/compact", `^(gc|holders|sweep_orphans)`, []string{"tests/system/engine"}},
 	{"internal/store/bucketbackup", `^(journal|prune|refs|replay|restore|shipper|snapshot|tracker|upload)`, []string{"pkg/local"}},
 }
 

@@ -33,12 +33,12 @@ func divisions(speedup int) []division {
 	const grace, age, slack = "queue.GracePeriod", "queue.CompactAge", "queue.ClockSlack"
 	return []division{
 		{
-			files: "internal/jobs/compact/*.go", values: []string{grace, age, slack, "time.Minute", "time.Hour", "3 * turnTime", "busyInterval"},
+			files: "internal/background/compact/*.go", values: []string{grace, age, slack, "time.Minute", "time.Hour", "3 * turnTime", "busyInterval"},
 			except: []string{"leaseTTL", "maxErrorDelay", "exportTime"}, by: speedup,
 		},
 		// A run of the compactor is limited to 20 accelerated minutes, and begins no step in the second half of them.
-		{files: "internal/jobs/compact/compact.go", values: []string{"stepTime"}, by: max(1, speedup/60)},
-		{files: "internal/jobs/jobs.go", values: []string{"CompactInterval", "SweepInterval"}, by: speedup},
+		{files: "internal/background/compact/compact.go", values: []string{"stepTime"}, by: max(1, speedup/60)},
+		{files: "internal/background/jobs.go", values: []string{"CompactInterval", "SweepInterval"}, by: speedup},
 		{files: "internal/core/segment/*.go", values: []string{age, slack, "queue.PageTTL"}, by: speedup},
 		{files: "internal/store/meta/record/garbage.go", values: []string{grace}, by: speedup},
 		{files: "internal/admin/topics/*.go", values: []string{"firstRetentionDelay", "queue.MinRetention"}, by: speedup},

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/emf"
-	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/background/scale"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -35,7 +35,7 @@ func TestLogsAndMetricsAreWrittenOneAtATime(t *testing.T) {
 		h := host.New(host.Config{Function: "produce"}, deps, &out).API()
 		var logging sync.WaitGroup
 		for range lines {
-			logging.Go(func() { h.Logger.Info("a background job has ended") })
+			logging.Go(func() { h.Logger.Info("a background task has ended") })
 			call(t, h, event("GET", "/v1/topics", "", nil))
 		}
 		logging.Wait()

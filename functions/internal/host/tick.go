@@ -10,9 +10,9 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/emf"
 	"github.com/spillway-mq/spillway/internal/aws/event"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
+	"github.com/spillway-mq/spillway/internal/background/scale"
 	"github.com/spillway-mq/spillway/internal/features/activity"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
-	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -60,7 +60,7 @@ func (h *Host) maintain(invocation context.Context) error {
 	defer cancel()
 	var redrives errgroup.Group
 	led := false
-	options := maintenance.Options{Jobs: map[queue.TopicID]maintenance.Job{
+	options := maintenance.Options{Tasks: map[queue.TopicID]maintenance.Task{
 		activity.Schedules: func(context.Context) (queue.Millis, error) { return h.runSchedules(invocation) },
 		activity.Requests: func(context.Context) (next queue.Millis, _ error) {
 			report, err := h.lead(invocation, tickLeaseWait)

@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A topic's record has no name until the topic is renamed. This file serves the background jobs, which know topics by ID.
+// A topic's record has no name until the topic is renamed. This file serves the background tasks, which know topics by ID.
 
 // NameOf returns a name that a topic has or once had, or "" if this process has not read the topic. It makes no store call.
 func (s *Service) NameOf(id queue.TopicID) string {

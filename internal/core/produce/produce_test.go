@@ -48,7 +48,7 @@ func TestProduceReportsIDsInRequestOrder(t *testing.T) {
 //   - With n references: 1 transaction of n object references and n checks, n reads of an object's size, and 2 ranged
 //     reads for each batch file.
 //   - With a producer sequence, on a segment younger than 15 minutes: 1 read of each predecessor's head, once in each
-//     process (tested in internal/jobs/scale).
+//     process (tested in internal/background/scale).
 //   - After a lost response: 1 read of the head, and reads of the pages that the commit may have been rolled into.
 func TestProduceCost(t *testing.T) {
 	big := strings.Repeat("x", 1000)

@@ -122,7 +122,7 @@ func TestWritesAreRecorded(t *testing.T) {
 	}
 }
 
-// Unlike other new topics, a fork has messages, so the background jobs must visit it.
+// Unlike other new topics, a fork has messages, so the background tasks must visit it.
 func TestNewForkHasAnEntry(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.Send("dead", produce.Message{})

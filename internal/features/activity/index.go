@@ -1,4 +1,4 @@
-// Package activity maintains the activity index, which tells the background jobs which topics need attention, and when.
+// Package activity maintains the activity index, which tells the background tasks which topics need attention, and when.
 //
 // The index has one entry for each subject that was written to recently or has work waiting. A subject is a topic, or one
 // of the reserved names below. A quiet topic has no entry, and therefore costs the jobs nothing.

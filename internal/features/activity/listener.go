@@ -61,7 +61,7 @@ func (x *Index) beforeWrite(ctx context.Context, w meta.Write) error {
 	return x.recordAll(ctx, uncovered)
 }
 
-// changeOf returns the zero value for an op that gives the background jobs no work.
+// changeOf returns the zero value for an op that gives the background tasks no work.
 func changeOf(op meta.Op) change {
 	switch op := op.(type) {
 	case record.Append:

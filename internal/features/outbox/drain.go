@@ -74,8 +74,8 @@ type Drain struct {
 	draining   atomic.Bool
 	lastError  atomic.Value // a string
 
-	// Only Run uses these. The job's lease is named after the outbox's ID, which begin reads from the source.
-	job         lease.Job
+	// Only Run uses these. The runner's lease is named after the outbox's ID, which begin reads from the source.
+	runner      lease.Runner
 	postponed   postponements
 	loggedAt    map[string]time.Time // by message
 	heartbeatAt time.Time
@@ -99,7 +99,7 @@ func New(deps Deps, source outboxdb.Source, scope record.Scope) *Drain {
 	}
 	return &Drain{
 		deps: deps, source: source, scope: scope,
-		job:       lease.Job{Keeper: lease.NewResuming(deps.Meta, deps.IDs, deps.Clock, deps.LeaseOwner), TTL: leaseTTL, ReleaseTimeout: releaseTimeout},
+		runner:    lease.Runner{Keeper: lease.NewResuming(deps.Meta, deps.IDs, deps.Clock, deps.LeaseOwner), TTL: leaseTTL, ReleaseTimeout: releaseTimeout},
 		postponed: postponements{}, loggedAt: map[string]time.Time{},
 	}
 }
@@ -194,7 +194,7 @@ func (d *Drain) begin(ctx context.Context) (*position, error) {
 	defer cancel()
 	standingBy := !d.standbyUntil.IsZero()
 	if standingBy { // these attempts cost the application's database nothing
-		acquired, err := d.job.Acquire(ctx)
+		acquired, err := d.runner.Acquire(ctx)
 		if !acquired && d.deps.Clock().Before(d.standbyUntil) {
 			return nil, cmp.Or(err, errNoLease)
 		}
@@ -225,11 +225,11 @@ func (d *Drain) begin(ctx context.Context) (*position, error) {
 
 // acquire acquires the lease of the outbox's current ID, or returns errNoLease.
 func (d *Drain) acquire(ctx context.Context, p *position) error {
-	if name := "outbox/" + p.state.ID; name != d.job.Name {
+	if name := "outbox/" + p.state.ID; name != d.runner.Name {
 		d.release(ctx)
-		d.job.Name = name
+		d.runner.Name = name
 	}
-	if acquired, err := d.job.Acquire(ctx); !acquired {
+	if acquired, err := d.runner.Acquire(ctx); !acquired {
 		return cmp.Or(err, errNoLease)
 	}
 	return nil
@@ -238,7 +238,7 @@ func (d *Drain) acquire(ctx context.Context, p *position) error {
 func (d *Drain) keepLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	err := d.job.Held().KeepAlive(ctx, 0)
+	err := d.runner.Held().KeepAlive(ctx, 0)
 	if queue.Is(err, queue.KindFenced) {
 		return errNoLease
 	}
@@ -246,7 +246,7 @@ func (d *Drain) keepLease(ctx context.Context) error {
 }
 
 func (d *Drain) release(ctx context.Context) {
-	_ = d.job.Release(ctx) // otherwise the lease expires
+	_ = d.runner.Release(ctx) // otherwise the lease expires
 	d.draining.Store(false)
 	d.idle = false
 }

@@ -14,14 +14,14 @@ import (
 // A dead letter that returns to a subscription with lookups continues its job (docs/internals/results.md#redrives).
 
 // continuedJob returns the job that a message continues at its destination, or nil.
-func (j *job) continuedJob(ctx context.Context, msg *reroute.Candidate, to reroute.Destination) (*move.FailedJob, error) {
+func (mv *mover) continuedJob(ctx context.Context, msg *reroute.Candidate, to reroute.Destination) (*move.FailedJob, error) {
 	from, id := originOf(msg)
 	sub := to.Topic.Subscriptions[from.subscription]
 	if sub == nil || sub.ResultLookup == 0 || id.Segment == "" || !validTopicName(from.topic) {
 		return nil, nil
 	}
 	if to.Subscription == "" { // the redrive names its topic, which may be the origin all the same
-		found, err := j.originTopic(ctx, from, msg.Visible)
+		found, err := mv.originTopic(ctx, from, msg.Visible)
 		if _, ambiguous := errors.AsType[*permanentError](err); ambiguous || err == nil && found.Topic != to.Topic.ID() {
 			return nil, nil
 		}
@@ -29,11 +29,11 @@ func (j *job) continuedJob(ctx context.Context, msg *reroute.Candidate, to rerou
 			return nil, err
 		}
 	}
-	failed := &move.FailedJob{Subscription: sub, ID: id, Version: meta.NewVersion(j.IDs)}
+	failed := &move.FailedJob{Subscription: sub, ID: id, Version: meta.NewVersion(mv.IDs)}
 	if !sub.JobQueue {
 		return failed, nil
 	}
-	version, redriven, err := j.readRedrive(ctx, failed, msg.Visible)
+	version, redriven, err := mv.readRedrive(ctx, failed, msg.Visible)
 	if redriven {
 		return nil, &permanentError{queue.CodeConflict, "the job has already been retried; discard its dead letter"}
 	}

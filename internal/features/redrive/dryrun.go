@@ -49,9 +49,9 @@ func (s *Service) DryRun(ctx context.Context, topic string, cfg record.RedriveCo
 	if sub == nil { // Start would create it
 		sub = &record.Subscription{Topic: m.ID(), ID: s.IDs.Subscription(), Name: DefaultSubscription}
 	}
-	j := &job{Service: s, request: r.Request(), record: r, dryRun: true}
+	mv := &mover{Service: s, request: r.Request(), record: r, dryRun: true}
 	for {
-		more, err := j.moveFrom(ctx, r, reroute.Request{Topic: m, Subscription: sub})
+		more, err := mv.moveFrom(ctx, r, reroute.Request{Topic: m, Subscription: sub})
 		if cause, ok := errors.AsType[*permanentError](err); ok { // the destination has just changed
 			return Effect{}, queue.Invalid("to", nil, "%s", r.Scope.RedactText(cause.text))
 		}

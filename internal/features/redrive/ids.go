@@ -51,7 +51,7 @@ func sortIDs(ctx context.Context, m *catalog.Map, texts []string) ([]string, err
 }
 
 // moveByID is move for a redrive with IDs. req has the topic and the subscription.
-func (j *job) moveByID(ctx context.Context, next *record.Redrive, req reroute.Request) (more bool, _ error) {
+func (mv *mover) moveByID(ctx context.Context, next *record.Redrive, req reroute.Request) (more bool, _ error) {
 	position := next.Examined()
 	if position >= uint64(len(next.Filter.IDs)) {
 		return false, nil
@@ -67,7 +67,7 @@ func (j *job) moveByID(ctx context.Context, next *record.Redrive, req reroute.Re
 	var t *reroute.Step
 	if req.Segment != nil {
 		req.Range = record.OffsetRange{Lo: id.Offset, Hi: id.Offset + 1}
-		if t, err = j.planStep(ctx, next, req); err != nil {
+		if t, err = mv.planStep(ctx, next, req); err != nil {
 			return false, err
 		}
 		if id.Offset < t.SegmentEnd {
@@ -81,5 +81,5 @@ func (j *job) moveByID(ctx context.Context, next *record.Redrive, req reroute.Re
 	if next.Skipped > skipped {
 		next.SkippedIDs = append(slices.Clip(next.SkippedIDs), id.String())
 	}
-	return true, j.commit(ctx, next, t)
+	return true, mv.commit(ctx, next, t)
 }

@@ -31,7 +31,7 @@ func originOf(msg *reroute.Candidate) (from origin, id queue.MessageID) {
 	return from, id
 }
 
-// routeCache holds what a job has learned about destinations.
+// routeCache holds what a mover has learned about destinations.
 type routeCache struct {
 	// origins holds the topics that the dead letters of each origin may have come from.
 	origins map[origin][]candidate
@@ -46,8 +46,8 @@ const mapTTLMillis = 2000
 
 // route returns the destination of a message. If the message is not to be moved, it returns the zero Destination and
 // counts the message in r.
-func (j *job) route(ctx context.Context, r *record.Redrive, msg *reroute.Candidate) (to reroute.Destination, err error) {
-	matched, err := j.matches(ctx, &r.Filter, msg)
+func (mv *mover) route(ctx context.Context, r *record.Redrive, msg *reroute.Candidate) (to reroute.Destination, err error) {
+	matched, err := mv.matches(ctx, &r.Filter, msg)
 	switch {
 	case err != nil:
 		return to, err
@@ -55,23 +55,23 @@ func (j *job) route(ctx context.Context, r *record.Redrive, msg *reroute.Candida
 		err = &permanentError{queue.CodeCorrupt, "the key and headers of the message cannot be read"}
 	case !matched:
 		r.Unmatched++
-		if r.Reason == "" && j.fromQueue && !j.dryRun && lacksSelectedSource(&r.Filter, msg) {
+		if r.Reason == "" && mv.fromQueue && !mv.dryRun && lacksSelectedSource(&r.Filter, msg) {
 			r.Reason = "some messages are unmatched because they have no source. " + oldSNSDeadLetters
 		}
 	case r.Discard && r.Filter.IDs == nil && reasonOf(msg.Labels) == "":
 		// Otherwise, naming the source topic by mistake would drop its backlog.
-		err = j.notDeadLetter("discard it by its ID, or purge the subscription")
+		err = mv.notDeadLetter("discard it by its ID, or purge the subscription")
 	case r.Discard:
 		to.Discard = true
 	case r.ToID == "":
-		to, err = j.routeToOrigin(ctx, msg)
+		to, err = mv.routeToOrigin(ctx, msg)
 	default:
-		if to.Topic, err = j.openDestination(ctx, r.To, r.ToID); err != nil {
+		if to.Topic, err = mv.openDestination(ctx, r.To, r.ToID); err != nil {
 			return to, err // ends the redrive: no other message could go there either
 		}
 	}
 	if err == nil && to.Topic != nil {
-		to.Continues, err = j.continuedJob(ctx, msg, to)
+		to.Continues, err = mv.continuedJob(ctx, msg, to)
 	}
 	if err == nil && to.Topic != nil {
 		err = checkRecipients(ctx, msg, to)
@@ -85,21 +85,21 @@ func (j *job) route(ctx context.Context, r *record.Redrive, msg *reroute.Candida
 
 // routeToOrigin returns the subscription in which a message failed, or an error that explains why the message cannot go
 // back there.
-func (j *job) routeToOrigin(ctx context.Context, msg *reroute.Candidate) (to reroute.Destination, err error) {
+func (mv *mover) routeToOrigin(ctx context.Context, msg *reroute.Candidate) (to reroute.Destination, err error) {
 	from, _ := originOf(msg)
 	if named := validTopicName(from.topic) && queue.ValidateSubscriptionName("", from.subscription) == nil; !named {
-		return to, j.noOrigin()
+		return to, mv.noOrigin()
 	}
 	if topic := move.SNSTopic(msg.Run().Loc.Ref); topic != "" && move.FailedInSNS(msg.Labels) {
-		return j.routeToSubscriber(ctx, topic, from)
+		return mv.routeToSubscriber(ctx, topic, from)
 	}
-	found, err := j.originTopic(ctx, from, msg.Visible)
+	found, err := mv.originTopic(ctx, from, msg.Visible)
 	if err != nil {
 		return to, err
 	}
 	to.Subscription = from.subscription
 	if found.Topic != "" {
-		to.Topic, err = j.openDestination(ctx, found.Name, found.Topic)
+		to.Topic, err = mv.openDestination(ctx, found.Name, found.Topic)
 		if cause, ok := errors.AsType[*permanentError](err); ok && cause.code == queue.CodeTopicSealed {
 			cause.text += "; name a topic to move the message to"
 		}
@@ -107,7 +107,7 @@ func (j *job) routeToOrigin(ctx context.Context, msg *reroute.Candidate) (to rer
 			return to, err
 		}
 	}
-	if j.fromFork {
+	if mv.fromFork {
 		return to, &permanentError{queue.CodeSubscriptionNotFound, fmt.Sprintf(
 			"the subscription %q of the topic %q does not send its dead letters to this fork; redrive the original topic, or name a topic to move the message to",
 			from.subscription, from.topic)}
@@ -118,18 +118,18 @@ func (j *job) routeToOrigin(ctx context.Context, msg *reroute.Candidate) (to rer
 }
 
 // noOrigin returns the error for a message whose headers do not say where it failed.
-func (j *job) noOrigin() error {
+func (mv *mover) noOrigin() error {
 	advice := "name a topic to move it to"
-	if j.fromQueue {
+	if mv.fromQueue {
 		advice += ". " + oldSNSDeadLetters
 	}
-	return j.notDeadLetter(advice)
+	return mv.notDeadLetter(advice)
 }
 
 // notDeadLetter returns the error for an ordinary message. If the topic has a dead-letter topic, the caller probably
 // meant that one, and the advice to move or discard the message would take it from its consumers.
-func (j *job) notDeadLetter(advice string) error {
-	if j.hasDeadLetterTopic {
+func (mv *mover) notDeadLetter(advice string) error {
+	if mv.hasDeadLetterTopic {
 		advice = "messages that failed in this topic are in its dead-letter topic"
 	}
 	return &permanentError{queue.CodeInvalidArgument, "the message is not a dead letter; " + advice}
@@ -145,21 +145,21 @@ func hasDeadLetterTopic(m *catalog.Map) bool {
 }
 
 // openDestination returns a topic to append to, or an error that explains why it accepts no messages.
-func (j *job) openDestination(ctx context.Context, name string, id queue.TopicID) (m *catalog.Map, err error) {
-	if now := j.Clock.Millis(); j.routes.topics == nil || now > j.routes.readAt+mapTTLMillis {
-		j.routes.topics, j.routes.readAt = make(map[queue.TopicID]*catalog.Map), now
+func (mv *mover) openDestination(ctx context.Context, name string, id queue.TopicID) (m *catalog.Map, err error) {
+	if now := mv.Clock.Millis(); mv.routes.topics == nil || now > mv.routes.readAt+mapTTLMillis {
+		mv.routes.topics, mv.routes.readAt = make(map[queue.TopicID]*catalog.Map), now
 	}
-	m, known := j.routes.topics[id]
+	m, known := mv.routes.topics[id]
 	if !known {
-		if m, err = j.Catalog.OpenID(ctx, name, id); err != nil && !queue.Is(err, queue.KindNotFound) {
+		if m, err = mv.Catalog.OpenID(ctx, name, id); err != nil && !queue.Is(err, queue.KindNotFound) {
 			return nil, err
 		}
-		j.routes.topics[id] = m
+		mv.routes.topics[id] = m
 	}
 	switch {
 	case m == nil:
 		return nil, topicDeleted(name)
-	case !j.record.Scope.Destinations().Covers(m.Name):
+	case !mv.record.Scope.Destinations().Covers(m.Name):
 		return nil, outOfScope("the destination")
 	case m.Topic.SealedOrFenced():
 		return nil, &permanentError{queue.CodeTopicSealed, sealedMessage(m)}

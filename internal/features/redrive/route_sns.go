@@ -13,8 +13,8 @@ import (
 const oldSNSDeadLetters = "SNS dead letters from older versions have no source: move them to the subscriber's queue, or receive them with an SQS client"
 
 // routeToSubscriber is routeToOrigin for a dead letter that an SNS subscriber of the given topic has written.
-func (j *job) routeToSubscriber(ctx context.Context, topic queue.TopicID, from origin) (to reroute.Destination, err error) {
-	if to.Topic, err = j.openDestination(ctx, from.topic, topic); err != nil {
+func (mv *mover) routeToSubscriber(ctx context.Context, topic queue.TopicID, from origin) (to reroute.Destination, err error) {
+	if to.Topic, err = mv.openDestination(ctx, from.topic, topic); err != nil {
 		return to, err
 	}
 	to.Subscription = from.subscription
@@ -29,7 +29,7 @@ func (j *job) routeToSubscriber(ctx context.Context, topic queue.TopicID, from o
 		return to, skip(queue.CodeConflict, "would discard the message until its endpoint confirms it")
 	}
 	// Without a dead-letter queue, a message that fails again would be dropped. This also excludes the queue's forks.
-	feeds, err := j.isRedriveTopic(ctx, awsarn.QueueName(awsarn.RedriveTarget(sub.Trigger.SNS.RedrivePolicy)))
+	feeds, err := mv.isRedriveTopic(ctx, awsarn.QueueName(awsarn.RedriveTarget(sub.Trigger.SNS.RedrivePolicy)))
 	if err != nil {
 		return to, err
 	}
@@ -40,15 +40,15 @@ func (j *job) routeToSubscriber(ctx context.Context, topic queue.TopicID, from o
 }
 
 // isRedriveTopic reports whether a name, which may be empty, leads to the topic that has the dead letters.
-func (j *job) isRedriveTopic(ctx context.Context, name string) (bool, error) {
+func (mv *mover) isRedriveTopic(ctx context.Context, name string) (bool, error) {
 	if !validTopicName(name) {
 		return false, nil
 	}
-	m, err := j.Catalog.Open(ctx, name)
+	m, err := mv.Catalog.Open(ctx, name)
 	if queue.Is(err, queue.KindNotFound) {
 		return false, nil
 	}
-	return err == nil && m.ID() == j.request.Topic, err
+	return err == nil && m.ID() == mv.request.Topic, err
 }
 
 func validTopicName(name string) bool { return queue.ValidateTopicName("", name) == nil }

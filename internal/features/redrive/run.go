@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxFailures is the number of consecutive failures after which a job leaves its redrive to the next run.
+// maxFailures is the number of consecutive failures after which a mover leaves its redrive to the next run.
 const maxFailures = 10
 
 // Notify signals Serve and Run that there may be a new redrive.
@@ -44,21 +44,21 @@ func (s *Service) Serve(ctx context.Context) {
 // a redrive if it sees that another process is working on it. If a redrive's steps keep failing, it leaves that redrive
 // to the next run, and returns the joined errors.
 func (s *Service) Run(ctx context.Context) error {
-	jobs, errs := s.adopt(ctx, nil)
-	for len(jobs) > 0 && ctx.Err() == nil {
-		j := slices.MinFunc(jobs, func(a, b *job) int { return a.due.Compare(b.due) })
-		if !s.waitUntil(ctx, j.due) {
+	movers, errs := s.adopt(ctx, nil)
+	for len(movers) > 0 && ctx.Err() == nil {
+		mv := slices.MinFunc(movers, func(a, b *mover) int { return a.due.Compare(b.due) })
+		if !s.waitUntil(ctx, mv.due) {
 			var err error
-			jobs, err = s.adopt(ctx, jobs)
+			movers, err = s.adopt(ctx, movers)
 			errs = errors.Join(errs, err)
 			continue
 		}
-		jobs = slices.DeleteFunc(jobs, func(other *job) bool { return other == j })
-		more, err := j.advance(ctx)
+		movers = slices.DeleteFunc(movers, func(other *mover) bool { return other == mv })
+		more, err := mv.advance(ctx)
 		if more {
-			jobs = append(jobs, j)
+			movers = append(movers, mv)
 		} else if err != nil {
-			errs = errors.Join(errs, fmt.Errorf("redrive %s: %w", j.request.ID, err))
+			errs = errors.Join(errs, fmt.Errorf("redrive %s: %w", mv.request.ID, err))
 		}
 	}
 	return errs
@@ -81,27 +81,27 @@ func (s *Service) waitUntil(ctx context.Context, due time.Time) bool {
 	return true
 }
 
-// adopt adds a job for each running redrive that has none.
-func (s *Service) adopt(ctx context.Context, jobs []*job) ([]*job, error) {
+// adopt adds a mover for each running redrive that has none.
+func (s *Service) adopt(ctx context.Context, movers []*mover) ([]*mover, error) {
 	requests := record.RedriveRequests()
 	requests.IncludeDamaged = true
 	for request, err := range meta.Records[*record.RedriveRequest](ctx, s.Meta, requests) {
 		if err != nil {
-			return jobs, err
+			return movers, err
 		}
-		if !slices.ContainsFunc(jobs, func(j *job) bool { return *j.request == *request }) {
-			jobs = append(jobs, &job{Service: s, request: request})
+		if !slices.ContainsFunc(movers, func(mv *mover) bool { return *mv.request == *request }) {
+			movers = append(movers, &mover{Service: s, request: request})
 		}
 	}
-	return jobs, nil
+	return movers, nil
 }
 
-// job is one process's state for executing a redrive.
-type job struct {
+// mover is one process's state for executing a redrive.
+type mover struct {
 	*Service
 	request *record.RedriveRequest
 	// record is the redrive as stored at version, or nil if it has to be read. Every attempt of the next step writes
-	// nextVersion, so that the job recognizes its own write after a lost response.
+	// nextVersion, so that the mover recognizes its own write after a lost response.
 	record               *record.Redrive
 	version, nextVersion meta.Version
 	due                  time.Time
@@ -112,7 +112,7 @@ type job struct {
 	fromFork, fromQueue bool
 	// hasDeadLetterTopic is set if a subscription of that topic has a dead-letter topic of its own.
 	hasDeadLetterTopic bool
-	// dryRun is set if the job only counts, and commits nothing.
+	// dryRun is set if the mover only counts, and commits nothing.
 	dryRun bool
 	routes routeCache
 }
@@ -135,87 +135,87 @@ func outOfScope(what string) error {
 	return &permanentError{queue.CodeForbidden, what + " is outside the prefixes of the token that started the redrive"}
 }
 
-// advance runs one step, or reads the record if necessary. It reports whether the job should continue.
-func (j *job) advance(ctx context.Context) (more bool, err error) {
-	if j.record == nil {
-		more, err = j.read(ctx)
-	} else if more, err = j.step(ctx); err == nil {
-		j.failures = 0
+// advance runs one step, or reads the record if necessary. It reports whether the mover should continue.
+func (mv *mover) advance(ctx context.Context) (more bool, err error) {
+	if mv.record == nil {
+		more, err = mv.read(ctx)
+	} else if more, err = mv.step(ctx); err == nil {
+		mv.failures = 0
 	}
 	if err == nil {
 		return more, nil
 	}
-	j.record, j.routes.topics = nil, nil
-	j.failures++
-	j.due = j.Clock().Add(j.IDs.Jitter(2 * time.Millisecond << j.failures))
-	return j.failures < maxFailures, err
+	mv.record, mv.routes.topics = nil, nil
+	mv.failures++
+	mv.due = mv.Clock().Add(mv.IDs.Jitter(2 * time.Millisecond << mv.failures))
+	return mv.failures < maxFailures, err
 }
 
 // read loads the redrive's record. It reports whether the redrive is still running and no other process has run a step
-// since this job's last one.
-func (j *job) read(ctx context.Context) (bool, error) {
-	r, version, err := j.fetch(ctx, j.request.Topic, j.request.ID)
-	if err != nil || r.State != record.RedriveRunning || j.version != 0 && version != j.version && version != j.nextVersion {
+// since this mover's last one.
+func (mv *mover) read(ctx context.Context) (bool, error) {
+	r, version, err := mv.fetch(ctx, mv.request.Topic, mv.request.ID)
+	if err != nil || r.State != record.RedriveRunning || mv.version != 0 && version != mv.version && version != mv.nextVersion {
 		return false, err
 	}
-	j.setRecord(r, version)
+	mv.setRecord(r, version)
 	return true, nil
 }
 
-func (j *job) setRecord(r *record.Redrive, version meta.Version) {
-	if version != j.version {
-		j.nextVersion = meta.NewVersion(j.IDs)
+func (mv *mover) setRecord(r *record.Redrive, version meta.Version) {
+	if version != mv.version {
+		mv.nextVersion = meta.NewVersion(mv.IDs)
 	}
-	j.record, j.version = r, version
+	mv.record, mv.version = r, version
 	// The redrive whose last step is oldest goes first, so that runs that end early do not all serve the same ones.
-	j.due = max(r.Due, min(r.Modified, j.Clock.Millis())).Time()
+	mv.due = max(r.Due, min(r.Modified, mv.Clock.Millis())).Time()
 }
 
 // step moves one batch of messages, or ends the redrive.
-func (j *job) step(ctx context.Context) (more bool, err error) {
-	ended := *j.record
-	more, err = j.move(ctx)
+func (mv *mover) step(ctx context.Context) (more bool, err error) {
+	ended := *mv.record
+	more, err = mv.move(ctx)
 	cause, failed := errors.AsType[*permanentError](err)
 	switch tooLarge := queue.Is(err, queue.KindTooLarge); {
 	case failed:
 		ended.State, ended.Cause, ended.Reason = record.RedriveFailed, cause.code, cause.text
-	case queue.Is(err, queue.KindCorrupt), tooLarge && j.single:
+	case queue.Is(err, queue.KindCorrupt), tooLarge && mv.single:
 		ended.State, ended.Cause, ended.Reason = record.RedriveFailed, queue.CodeOf(err), err.Error()
 	case err != nil || more:
-		j.single = tooLarge
+		mv.single = tooLarge
 		return true, err
 	default:
 		ended.State = record.RedriveDone
 	}
-	deleteRequest := j.markEnded(&ended)
-	put := meta.Put{Record: &ended, If: meta.At(j.version), Version: meta.NewVersion(j.IDs)}
-	if err := meta.Commit(ctx, j.Meta, put, deleteRequest); err != nil {
+	deleteRequest := mv.markEnded(&ended)
+	put := meta.Put{Record: &ended, If: meta.At(mv.version), Version: meta.NewVersion(mv.IDs)}
+	if err := meta.Commit(ctx, mv.Meta, put, deleteRequest); err != nil {
 		return false, err
 	}
-	j.logEnd(ctx, &ended)
+	mv.logEnd(ctx, &ended)
 	return false, nil
 }
 
 // move plans and commits the next step. more is false if nothing is left to move.
-func (j *job) move(ctx context.Context) (more bool, _ error) {
-	next := *j.record
-	next.Modified = j.Clock.Millis()
-	req, err := j.openSource(ctx, &next)
+func (mv *mover) move(ctx context.Context) (more bool, _ error) {
+	next := *mv.record
+	next.Modified = mv.Clock.Millis()
+	req, err := mv.openSource(ctx, &next)
 	if err != nil {
 		return false, err
 	}
-	return j.moveFrom(ctx, &next, req)
+	return mv.moveFrom(ctx, &next, req)
 }
 
 // moveFrom is move for the topic and subscription in req. It advances the record next.
-func (j *job) moveFrom(ctx context.Context, next *record.Redrive, req reroute.Request) (more bool, err error) {
+func (mv *mover) moveFrom(ctx context.Context, next *record.Redrive, req reroute.Request) (more bool, err error) {
 	if len(next.Filter.IDs) > 0 {
-		return j.moveByID(ctx, next, req)
+		return mv.moveByID(ctx, next, req)
 	}
 	if req, err = position(ctx, next, req); err != nil || req.Segment == nil {
 		return false, err
 	}
-	t, err := j.planStep(ctx, next, req)
+	t, err := mv.planStep(ctx, next, req)
 	if err != nil {
 		return false, err
 	}
@@ -224,29 +224,29 @@ func (j *job) moveFrom(ctx context.Context, next *record.Redrive, req reroute.Re
 		next.After, next.Ends = catalog.SortKey(req.Segment), maps.Clone(next.Ends)
 		delete(next.Ends, req.Segment.ID)
 	}
-	return true, j.commit(ctx, next, t)
+	return true, mv.commit(ctx, next, t)
 }
 
 // planStep plans a step from the segment and range of req, and counts its messages in next.
-func (j *job) planStep(ctx context.Context, next *record.Redrive, req reroute.Request) (*reroute.Step, error) {
-	j.fromFork = req.Topic.Topic.Depth > 0
-	j.fromQueue = req.Subscription.Name == record.SQSSubscription
-	j.hasDeadLetterTopic = hasDeadLetterTopic(req.Topic)
+func (mv *mover) planStep(ctx context.Context, next *record.Redrive, req reroute.Request) (*reroute.Step, error) {
+	mv.fromFork = req.Topic.Topic.Depth > 0
+	mv.fromQueue = req.Subscription.Name == record.SQSSubscription
+	mv.hasDeadLetterTopic = hasDeadLetterTopic(req.Topic)
 	req.Indexed = len(next.Filter.Key)+len(next.Filter.Headers)+len(next.Filter.Search) > 0
 	req.Route = func(ctx context.Context, msg *reroute.Candidate) (reroute.Destination, error) {
-		return j.route(ctx, next, msg)
+		return mv.route(ctx, next, msg)
 	}
 	req.Limit = reroute.MaxMessages
-	req.DryRun = j.dryRun
+	req.DryRun = mv.dryRun
 	switch {
-	case j.dryRun:
+	case mv.dryRun:
 		req.Limit = dryRunMessages
-	case j.single:
+	case mv.single:
 		req.Limit = 1
 	case next.Rate > 0:
 		req.Limit = min(req.Limit, next.Rate)
 	}
-	t, err := j.Reroute.Plan(ctx, req)
+	t, err := mv.Reroute.Plan(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -262,26 +262,26 @@ func (j *job) planStep(ctx context.Context, next *record.Redrive, req reroute.Re
 }
 
 // commit writes the redrive's next state, in one transaction with t unless that is nil.
-func (j *job) commit(ctx context.Context, next *record.Redrive, t *reroute.Step) (err error) {
-	if j.dryRun {
+func (mv *mover) commit(ctx context.Context, next *record.Redrive, t *reroute.Step) (err error) {
+	if mv.dryRun {
 		return nil
 	}
-	put := meta.Put{Record: next, If: meta.At(j.version), Version: j.nextVersion}
+	put := meta.Put{Record: next, If: meta.At(mv.version), Version: mv.nextVersion}
 	if t == nil {
-		_, err = j.Meta.Apply(ctx, put)
+		_, err = mv.Meta.Apply(ctx, put)
 	} else {
 		err = t.Commit(ctx, put)
 	}
 	if err == nil {
-		j.setRecord(next, j.nextVersion)
+		mv.setRecord(next, mv.nextVersion)
 	}
 	return err
 }
 
 // openSource returns a request with the redrive's topic and subscription. The topic is reloaded for each step, so that
 // no step begins after a purge.
-func (j *job) openSource(ctx context.Context, r *record.Redrive) (req reroute.Request, err error) {
-	if req.Topic, err = j.Catalog.OpenID(ctx, r.Name, r.Topic); queue.Is(err, queue.KindNotFound) {
+func (mv *mover) openSource(ctx context.Context, r *record.Redrive) (req reroute.Request, err error) {
+	if req.Topic, err = mv.Catalog.OpenID(ctx, r.Name, r.Topic); queue.Is(err, queue.KindNotFound) {
 		return req, topicDeleted(r.Name)
 	} else if err != nil {
 		return req, err

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/features/activity"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/monitor/overview"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -183,7 +183,7 @@ func (s slowStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	return s.Store.Query(ctx, q)
 }
 
-// restartAsServer starts a process with a slow store and the overview's background job, which the result stops.
+// restartAsServer starts a process with a slow store and the overview's background task, which the result stops.
 func (f *fixture) restartAsServer(latency time.Duration) (stop func()) {
 	f.Restart(testsys.WithMeta(slowStore{f.Meta, latency}))
 	ctx, cancel := context.WithCancel(f.t.Context())

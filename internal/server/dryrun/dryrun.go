@@ -1,7 +1,7 @@
 // Package dryrun serves the API on a throwaway overlay of a server's records. A management request gets the response
 // that the server would send, from the same code, but changes nothing.
 //
-// The records are only read. No background job runs, and no trigger delivers. A dry run has no access to the object
+// The records are only read. No background task runs, and no trigger delivers. A dry run has no access to the object
 // store, so it cannot read messages, and counts that need a batch's index are estimates.
 package dryrun
 

@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/background"
+	"github.com/spillway-mq/spillway/internal/background/compact"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
@@ -205,7 +205,7 @@ func (a *archiver) convertRecords(ctx context.Context, spoolPath, metaPath strin
 		if item.Record.Key().PK == record.ClusterPK {
 			continue // the restored data has other servers, which must not know the secret of these
 		}
-		if held, ok := item.Record.(*record.Lease); ok && held.Name == jobs.LeaseName {
+		if held, ok := item.Record.(*record.Lease); ok && held.Name == background.LeaseName {
 			free := *held // otherwise the first server on the restored data would wait for a leader that never comes
 			free.Free, item.Record = true, &free
 		}

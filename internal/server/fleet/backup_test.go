@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background"
 	"github.com/spillway-mq/spillway/internal/core/produce"
-	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
@@ -212,12 +212,12 @@ func TestRestoredDataHasNoLeaderAndNoBucket(t *testing.T) {
 	s := newBackupSource(t)
 	s.PutRecord(record.BucketOwnership{ID: "old"}.Record())
 	s.PutRecord(record.DeletionGateRecord(`{"choice": "old"}`))
-	leader, err := lease.New(s.Records, s.IDs, s.Now).Acquire(t.Context(), jobs.LeaseName, time.Hour)
+	leader, err := lease.New(s.Records, s.IDs, s.Now).Acquire(t.Context(), background.LeaseName, time.Hour)
 	s.Must(err)
 	var archive bytes.Buffer
 	s.Must(s.backUp(&archive))
 	records, _ := s.restore(&archive)
-	if next, err := lease.New(records, s.IDs, s.Now).Acquire(t.Context(), jobs.LeaseName, time.Hour); err != nil || next.Epoch() <= leader.Epoch() {
+	if next, err := lease.New(records, s.IDs, s.Now).Acquire(t.Context(), background.LeaseName, time.Hour); err != nil || next.Epoch() <= leader.Epoch() {
 		t.Errorf("the first server cannot lead at once with a higher epoch: %v", err)
 	}
 	for _, key := range []meta.Key{record.BucketOwnershipKey(), record.DeletionGateKey()} {

@@ -3,8 +3,8 @@ package fleet
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/background"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -30,7 +30,7 @@ type bucketChange struct {
 func (c *bucketChange) validate(ctx context.Context, o TakeoverOptions) error {
 	s := c.stores
 	o.Progress("checking that no server is running on the database")
-	leader, err := jobs.WatchLeader(ctx, s.Meta)
+	leader, err := background.WatchLeader(ctx, s.Meta)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (c *bucketChange) commit(ctx context.Context) error {
 		return err
 	}
 	// The approval can take any time.
-	_, version, err := meta.Fetch[*record.Lease](ctx, s.Meta, record.LeaseKey(jobs.LeaseName))
+	_, version, err := meta.Fetch[*record.Lease](ctx, s.Meta, record.LeaseKey(background.LeaseName))
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
 	"github.com/spillway-mq/spillway/internal/lib/shell"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/background"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
@@ -190,7 +190,7 @@ func TestChangeOfTheBucketThatCouldLoseMessagesIsRefused(t *testing.T) {
 		stores := c.open(c.original)
 		defer stores.Close()
 		wait.For(t, "the server to lead", func() bool {
-			_, err := stores.Meta.Get(t.Context(), record.LeaseKey(jobs.LeaseName))
+			_, err := stores.Meta.Get(t.Context(), record.LeaseKey(background.LeaseName))
 			return err == nil
 		})
 		return true, nil

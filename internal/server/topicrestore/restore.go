@@ -58,7 +58,7 @@ type Objects interface {
 
 // Target is the deployment that gets the topic.
 type Target struct {
-	// System must have the deployment's profile, so that its writes reach the background jobs.
+	// System must have the deployment's profile, so that its writes reach the background tasks.
 	System *system.System
 	Blob   blob.Store
 }
@@ -237,7 +237,7 @@ func (r *restore) retentionToLift() (lift record.Retention) {
 	return lift
 }
 
-// publishOps returns the ops that write the topic's record and name, and give the background jobs their work.
+// publishOps returns the ops that write the topic's record and name, and give the background tasks their work.
 func (r *restore) publishOps(lifted record.Retention) []meta.Op {
 	now := r.clock.Millis()
 	topic := r.renamer.topic(r.from.Topic, r.As, now)

@@ -9,12 +9,12 @@
 //     of different processes are never compared. Only the holder's own successor need not wait ([NewResuming]).
 //   - A holder counts the TTL from before the write that acquired or renewed the lease, and stops before the TTL ends.
 //
-// [Keeper.Acquire] never waits, is not fair, and locks one name at a time. Background jobs use it through [Job], which
+// [Keeper.Acquire] never waits, is not fair, and locks one name at a time. Background tasks use it through [Runner], which
 // adds waiting, renewal and release.
 //
 // # The three kinds of leases
 //
-// Spillway has three kinds of leases. They are separate because each has a different job:
+// Spillway has three kinds of leases. They are separate because each has a different purpose:
 //   - A [Keeper]'s leases fence. They protect transactions on other records, such as those of the compactor and the
 //     scaler, and a write under a lost lease changes nothing.
 //   - A trigger's lease (package trigger) is advisory. It only limits the number of dispatchers, since claims already
@@ -75,7 +75,7 @@ func New(store meta.Store, ids *queue.IDs, clock queue.Clock) *Keeper {
 
 // NewResuming returns a Keeper that does not wait for a lease that was last acquired under the same owner, so that a process
 // continues at once after an outage or a failover. The earlier holder is fenced as in any takeover. owner must be unique to one
-// job in one process. If it is empty, the Keeper resumes only its own leases.
+// task in one process. If it is empty, the Keeper resumes only its own leases.
 func NewResuming(store meta.Store, ids *queue.IDs, clock queue.Clock, owner string) *Keeper {
 	k := New(store, ids, clock)
 	k.owner, k.resumes = cmp.Or(owner, k.owner), true

@@ -10,17 +10,17 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/internal/background/scale"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/features/readers"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// These tests cover states that only background jobs or failures bring about, by converting them directly.
+// These tests cover states that only background tasks or failures bring about, by converting them directly.
 
 // wantJSON validates a value against a schema of the spec, and expects its JSON to contain all parts.
 func wantJSON(t *testing.T, schema string, v any, parts ...string) {

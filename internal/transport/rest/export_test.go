@@ -24,7 +24,7 @@ func ServeDeliveries(handler http.Handler, path string, deliveries func() []logv
 	})
 }
 
-// The conversions of states that only background jobs or failures bring about.
+// The conversions of states that only background tasks or failures bring about.
 var (
 	Dropped              = dropped
 	EventOf              = eventOf

@@ -44,7 +44,7 @@ type Server struct {
 	Address string `json:"address,omitempty"`
 	// Load is the number of requests per second that the server receives from clients for segments.
 	Load float64 `json:"load"`
-	// Leader is set for the server that runs the background jobs, and Self for the server that responded.
+	// Leader is set for the server that runs the background tasks, and Self for the server that responded.
 	Leader    bool      `json:"leader"`
 	Self      bool      `json:"self"`
 	Ownership Ownership `json:"ownership"`

@@ -12,7 +12,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/spillway-mq/spillway/internal/jobs/compact/compacttest"
+	"github.com/spillway-mq/spillway/internal/background/compact/compacttest"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
-	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
@@ -120,7 +120,7 @@ func shipTraffic(t *testing.T, dir string, bucket bucketbackup.Bucket, duration 
 			errs, err := s.Consume.Ack(ctx, topic, subscription, testsys.Receipts(claimed))
 			must(t, errors.Join(append(errs, err)...))
 		}
-		if elapsed%jobs.CompactInterval == 0 {
+		if elapsed%background.CompactInterval == 0 {
 			check(s.Compact.Run(ctx))
 		}
 		time.Sleep(time.Second)

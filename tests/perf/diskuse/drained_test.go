@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background"
+	"github.com/spillway-mq/spillway/internal/background/compact"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/features/logread"
-	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
@@ -35,17 +35,17 @@ func TestDrainedQueue_Slow(t *testing.T) {
 		f.subscribe("drained", workers, topics.SubscriptionConfig{})
 		var sent, peak int64
 		for f.elapsed < 3*time.Hour {
-			for range jobs.CompactInterval / batchInterval {
+			for range background.CompactInterval / batchInterval {
 				f.must(f.send("drained", f.messages(batchMessages, bodyBytes, sqsapi.KeepDeleted)))
 				f.drain("drained", workers, batchMessages)
 				sent += batchMessages
 				time.Sleep(batchInterval)
 			}
-			f.elapsed += jobs.CompactInterval
+			f.elapsed += background.CompactInterval
 			synctest.Wait() // for the stores' background work
 			// Half-full leaves would double the size of the records.
 			peak = max(peak, diskspace.Allocated(filepath.Join(f.dir, backup.ObjectsName))+2*f.recordBytes()+fixedBytes)
-			f.must(f.Maintenance.Run(t.Context(), maintenance.Options{CheckInterval: jobs.FleetInterval}))
+			f.must(f.Maintenance.Run(t.Context(), maintenance.Options{CheckInterval: background.FleetInterval}))
 			f.must(f.Compact.Run(t.Context()))
 			if f.elapsed%compact.RepackInterval == 0 {
 				f.must(f.Compact.Repack(t.Context()))

@@ -13,12 +13,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background"
+	"github.com/spillway-mq/spillway/internal/background/compact"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
-	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -97,7 +97,7 @@ func (m *mix) subscribe(topic, name string, cfg topics.SubscriptionConfig) {
 	m.must(m.Topics.CreateSubscription(m.t.Context(), topic, name, cfg, topics.Start{}))
 }
 
-// runHour sends the load of one hour, and then runs the background jobs until the next. There is load on two days of each
+// runHour sends the load of one hour, and then runs the background tasks until the next. There is load on two days of each
 // week, and lifetimes are whole weeks or a few hours, so all drops fall on those days too.
 func (m *mix) runHour() {
 	ctx, today, hour := m.t.Context(), m.elapsed/day, m.elapsed%day
@@ -123,13 +123,13 @@ func (m *mix) runHour() {
 	}
 	interval := time.Hour // saves CPU time while nothing is dropped
 	if hasLoad && hour < time.Hour+eraseTime || today == backlogDay {
-		interval = jobs.CompactInterval
+		interval = background.CompactInterval
 	}
 	for range time.Hour / interval {
 		m.sleep(interval)
 		m.elapsed += interval
-		if interval == jobs.CompactInterval {
-			m.must(m.Maintenance.Run(ctx, maintenance.Options{CheckInterval: jobs.FleetInterval}))
+		if interval == background.CompactInterval {
+			m.must(m.Maintenance.Run(ctx, maintenance.Options{CheckInterval: background.FleetInterval}))
 		}
 		m.must(m.Compact.Run(ctx))
 		if m.elapsed%compact.RepackInterval == 0 {

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
+	"github.com/spillway-mq/spillway/internal/background"
+	"github.com/spillway-mq/spillway/internal/background/compact"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -36,8 +36,8 @@ type deployment struct {
 }
 
 var (
-	folder     = deployment{"folder", system.Embedded(), jobs.CompactInterval, compact.RepackInterval}
-	postgreSQL = deployment{"postgresql", system.PostgreSQL(), jobs.CompactInterval, compact.RepackInterval}
+	folder     = deployment{"folder", system.Embedded(), background.CompactInterval, compact.RepackInterval}
+	postgreSQL = deployment{"postgresql", system.PostgreSQL(), background.CompactInterval, compact.RepackInterval}
 	// The function's timeout is 270 seconds, of which a tenth is reserved for the sweeps.
 	lambda = deployment{"lambda", system.Lambda(), 5 * time.Minute, 240 * time.Second}
 

@@ -173,7 +173,7 @@ var workloads = []workload{{
 	},
 }}
 
-// week runs n units of a workload, and then the background jobs for a week, which is how long tombstones are kept. It returns
+// week runs n units of a workload, and then the background tasks for a week, which is how long tombstones are kept. It returns
 // how long the jobs took.
 func (f *fixture) week(w workload, n int) (busy time.Duration) {
 	began := time.Now()

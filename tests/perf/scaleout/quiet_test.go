@@ -84,7 +84,7 @@ func TestRoundTripsOfAQuietMessage(t *testing.T) {
 	}
 }
 
-// stayQuiet sleeps for at least quietTime. Background jobs repeat after whole seconds, so it ends in another part of the second
+// stayQuiet sleeps for at least quietTime. Background tasks repeat after whole seconds, so it ends in another part of the second
 // for each message.
 func stayQuiet(message int) {
 	phase := time.Duration(3*message%quietMessages) * time.Second / quietMessages
@@ -187,7 +187,7 @@ func (q *quietTopic) deliver(t *testing.T) {
 	check(t, q.protocol.ack(t.Context(), q.consumer, q.name, r.receipts))
 }
 
-// usualTrips returns the round trips that occurred during most deliveries. That also removes the background jobs that are too
+// usualTrips returns the round trips that occurred during most deliveries. That also removes the background tasks that are too
 // rare for recordBackground. The minimum would do so too, but would accept a delivery whose caches a job happened to refresh.
 func usualTrips(deliveries [][]roundTrip, background []roundTrip) (usual []roundTrip) {
 	type occurrence struct {

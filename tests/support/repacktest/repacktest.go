@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/background/compact"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/background/cluster"
 	"github.com/spillway-mq/spillway/internal/core/ownership"
-	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"

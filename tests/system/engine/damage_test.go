@@ -12,11 +12,11 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/delay"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -379,8 +379,8 @@ func (f *damageFixture) fillWithEveryKind() (ofOrders []meta.Key) {
 	return ofOrders
 }
 
-// runJobs runs each background job once.
-func (f *damageFixture) runJobs() error {
+// runTasks runs each background task once.
+func (f *damageFixture) runTasks() error {
 	ctx := f.t.Context()
 	_, _, delayErr := delaytest.PromoteAll(ctx, f.Delay)
 	_, scheduleErr := f.Schedules.Run(ctx)
@@ -422,7 +422,7 @@ func TestDamageToEachKindOfRecordStaysLocal_Slow(t *testing.T) {
 			}
 			f.damage(key)
 			f.Advance(61 * time.Minute)
-			if err := f.runJobs(); err != nil && !strings.Contains(err.Error(), key.String()) {
+			if err := f.runTasks(); err != nil && !strings.Contains(err.Error(), key.String()) {
 				t.Errorf("the error of the jobs does not name the record: %v", err)
 			}
 			f.Must(f.Topics.List(t.Context(), "", "", 2))
@@ -456,7 +456,7 @@ func TestDamageToEachKindOfRecordStaysLocal_Slow(t *testing.T) {
 			}
 			f.Restart()
 			if repairable {
-				f.Must(f.runJobs())
+				f.Must(f.runTasks())
 			}
 			if kind == meta.KindCursor || kind == meta.KindOccurrence { // the repair makes the missed messages arrive
 				f.wantDrained("orders", "billing", missed[kind][0])

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
-	"github.com/spillway-mq/spillway/internal/jobs/compact/compacttest"
+	"github.com/spillway-mq/spillway/internal/background/compact/compacttest"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

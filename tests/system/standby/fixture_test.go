@@ -27,7 +27,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// fixture is a server without background jobs on a primary and a standby. It has the topic jobs with the subscription
+// fixture is a server without background tasks on a primary and a standby. It has the topic jobs with the subscription
 // workers, whose dead letters go to the topic dead.
 type fixture struct {
 	*testsys.System

@@ -303,9 +303,9 @@ func checkLeader(c check, state LeaderState) Finding {
 	const fix = "start a server; if one is running, read its log"
 	switch state {
 	case LeaderAlive:
-		return c.ok("a server runs the background jobs")
+		return c.ok("a server runs the background tasks")
 	case LeaderDead:
 		return c.bad(Fail, fix, "the leader has stopped renewing its lease, and no server has taken over")
 	}
-	return c.bad(Warn, fix, "no server runs the background jobs")
+	return c.bad(Warn, fix, "no server runs the background tasks")
 }

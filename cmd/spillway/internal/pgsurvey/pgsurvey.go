@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
-	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/background"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
@@ -110,7 +110,7 @@ func surveyBodies(ctx context.Context, storage fleet.Storage, f *doctor.Postgres
 func watchLeader(ctx context.Context, db *postgres.DB) (doctor.LeaderState, error) {
 	records := pgmeta.New(db.Bind(), pgmeta.Options{SweepEvery: -1})
 	defer records.Close()
-	switch leader, err := jobs.WatchLeader(ctx, records); {
+	switch leader, err := background.WatchLeader(ctx, records); {
 	case err != nil && ctx.Err() != nil:
 		return 0, errors.New("the lease was not renewed before --timeout")
 	case err != nil:

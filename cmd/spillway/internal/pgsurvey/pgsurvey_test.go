@@ -25,7 +25,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/pgsurvey"
-	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/background"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -216,7 +216,7 @@ func (p program) testSchema(t *testing.T) {
 	stores := setUp(t, database)
 	expect(problems{"leader": warn})
 
-	_, err := lease.New(stores.Meta, queue.NewIDs(nil), time.Now).Acquire(t.Context(), jobs.LeaseName, time.Second)
+	_, err := lease.New(stores.Meta, queue.NewIDs(nil), time.Now).Acquire(t.Context(), background.LeaseName, time.Second)
 	check(t, err)
 	server.Exec(`INSERT INTO spillway.settings VALUES ('restore', 'unfinished')`)
 	expect(problems{"leader": fail, "schema.restore": fail, "bodies": unknown})

@@ -5,7 +5,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Activity is an entry of the activity index, which tells the background jobs what needs their attention. Package activity
+// Activity is an entry of the activity index, which tells the background tasks what needs their attention. Package activity
 // describes the protocol.
 type Activity struct {
 	// Subject is a topic's ID, or the reserved name of work that belongs to no topic.

@@ -29,7 +29,7 @@ type Server struct {
 	Heartbeat queue.Millis `json:"heartbeat"`
 	// Interval is the longest planned time until the next heartbeat.
 	Interval time.Duration `json:"interval"`
-	// Leader is set while the server runs the background jobs.
+	// Leader is set while the server runs the background tasks.
 	Leader bool `json:"leader,omitempty"`
 	// Disabled is set if the server neither forwards requests nor owns topics.
 	Disabled bool `json:"disabled,omitempty"`

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/preset"
-	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/background"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 )
 
@@ -45,10 +45,10 @@ func TestGateAddsLittleToAnIdleMonthOfAServer(t *testing.T) {
 		_, gateErr := f.Gate.Maintain(ctx)
 		_, statusErr := bucketowner.ReadStatus(ctx, f.gateMeter.Meta(f.table))
 		var compactErr, sweepErr error
-		if v.now.Sub(v.started)%jobs.CompactInterval == 0 {
+		if v.now.Sub(v.started)%background.CompactInterval == 0 {
 			_, compactErr = f.Compact.Run(ctx)
 		}
-		if v.now.Sub(v.started)%jobs.SweepInterval == 0 {
+		if v.now.Sub(v.started)%background.SweepInterval == 0 {
 			_, sweepErr = f.Compact.Sweep(ctx)
 		}
 		return errors.Join(gateErr, statusErr, compactErr, sweepErr)

@@ -9,12 +9,12 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/aws/emf"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
+	"github.com/spillway-mq/spillway/internal/background/scale"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/activity"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
-	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -136,7 +136,7 @@ func (v *simulation) settleLeader(ctx context.Context) error {
 // tick takes the steps of a scheduled run of the leader function.
 func (f *function) tick(ctx context.Context, s Stack, log *runLog) error {
 	var scaled scale.Report
-	report, err := f.Maintenance.Run(ctx, maintenance.Options{CheckInterval: 30 * time.Second, Jobs: map[queue.TopicID]maintenance.Job{
+	report, err := f.Maintenance.Run(ctx, maintenance.Options{CheckInterval: 30 * time.Second, Tasks: map[queue.TopicID]maintenance.Task{
 		activity.Schedules: func(ctx context.Context) (queue.Millis, error) {
 			report, err := f.Schedules.Tick(ctx)
 			return report.Next, err

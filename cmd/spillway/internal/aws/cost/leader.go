@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/core/produce"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 )
 
 const (

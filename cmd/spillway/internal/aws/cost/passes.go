@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/background/compact"
 )
 
 // A retention pass has a fixed cost, which all messages that it drops share. A busy topic produces many more messages

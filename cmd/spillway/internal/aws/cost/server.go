@@ -7,9 +7,9 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/background"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/core/consume"
-	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -109,14 +109,14 @@ func (v *simulation) serveConcurrently(ctx context.Context) error {
 }
 
 // backgroundPerSecond measures the store requests that a server makes regardless of its traffic, in dollars per second:
-// those of its background jobs, and the reads with which long polls look for the messages of other processes.
-func backgroundPerSecond(ctx context.Context, w Workload) (backgroundJobs, longPolls float64, _ error) {
+// those of its background tasks, and the reads with which long polls look for the messages of other processes.
+func backgroundPerSecond(ctx context.Context, w Workload) (backgroundTasks, longPolls float64, _ error) {
 	v := newSimulation(w)
 	if err := v.prepare(ctx); err != nil {
 		return 0, 0, err
 	}
 	f := v.produce
-	leader, err := lease.New(f.meter.Meta(f.table), v.ids, v.clock).Acquire(ctx, jobs.LeaseName, jobs.LeaseTTL)
+	leader, err := lease.New(f.meter.Meta(f.table), v.ids, v.clock).Acquire(ctx, background.LeaseName, background.LeaseTTL)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -125,14 +125,14 @@ func backgroundPerSecond(ctx context.Context, w Workload) (backgroundJobs, longP
 		total *float64
 		run   func(*function) error
 	}{
-		{jobs.RenewInterval, &backgroundJobs, func(*function) error { return leader.Commit(ctx, leader.Value()) }},
-		{jobs.FleetInterval, &backgroundJobs, func(f *function) error {
-			_, err := f.Maintenance.Run(ctx, maintenance.Options{CheckInterval: jobs.FleetInterval, NoAlarms: true})
+		{background.RenewInterval, &backgroundTasks, func(*function) error { return leader.Commit(ctx, leader.Value()) }},
+		{background.FleetInterval, &backgroundTasks, func(f *function) error {
+			_, err := f.Maintenance.Run(ctx, maintenance.Options{CheckInterval: background.FleetInterval, NoAlarms: true})
 			return err
 		}},
-		{bucketowner.MaintainInterval, &backgroundJobs, func(f *function) error { _, err := f.Gate.Maintain(ctx); return err }},
-		{jobs.CompactInterval, &backgroundJobs, func(f *function) error { _, err := f.Compact.Run(ctx); return err }},
-		{jobs.SweepInterval, &backgroundJobs, func(f *function) error { _, err := f.Compact.Sweep(ctx); return err }},
+		{bucketowner.MaintainInterval, &backgroundTasks, func(f *function) error { _, err := f.Gate.Maintain(ctx); return err }},
+		{background.CompactInterval, &backgroundTasks, func(f *function) error { _, err := f.Compact.Run(ctx); return err }},
+		{background.SweepInterval, &backgroundTasks, func(f *function) error { _, err := f.Compact.Sweep(ctx); return err }},
 		{longPoll * time.Second / longPollReads * time.Duration(w.Segments), &longPolls, func(*function) error {
 			for g := range w.Groups {
 				if _, err := v.receive(ctx, g); err != nil {
@@ -144,9 +144,9 @@ func backgroundPerSecond(ctx context.Context, w Workload) (backgroundJobs, longP
 	} {
 		usage, err := v.measure(f, job.every, idleWarmup, idleMeasured, job.run)
 		if err != nil {
-			return 0, 0, fmt.Errorf("background jobs: %w", err)
+			return 0, 0, fmt.Errorf("background tasks: %w", err)
 		}
 		*job.total += usage.stores(w.Stack).Total / idleMeasured / job.every.Seconds()
 	}
-	return backgroundJobs, longPolls, nil
+	return backgroundTasks, longPolls, nil
 }

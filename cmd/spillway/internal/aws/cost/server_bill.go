@@ -73,7 +73,7 @@ func (e *Estimator) OfServer(ctx context.Context, w Workload) (*ServerBill, erro
 	if err != nil {
 		return nil, err
 	}
-	backgroundJobs, longPolls, err := backgroundPerSecond(ctx, w)
+	backgroundTasks, longPolls, err := backgroundPerSecond(ctx, w)
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +99,7 @@ func (e *Estimator) OfServer(ctx context.Context, w Workload) (*ServerBill, erro
 	compactor := u.compactorCost(w, func(f *FunctionUsage) float64 { return f.stores(w.Stack).Total })
 	b.Requests.add("compaction and retention", u.perMillion(compactor))
 	b.Requests.add("sweeps for orphans", u.perMillion(Assumptions{}.sweeps(w, u))) // without Lambda's time
-	b.Requests.add("background jobs", backgroundJobs/w.Rate*million)
+	b.Requests.add("background tasks", backgroundTasks/w.Rate*million)
 	b.Requests.add("heartbeats", heartbeats/w.Rate*million)
 	b.Requests.add("idle long polls", float64(w.processes())*longPolls/w.Rate*million)
 	b.Requests.add("lists of consumers", float64(w.processes()*w.Groups)*list/w.monthlyMillions())

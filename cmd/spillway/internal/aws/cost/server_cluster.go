@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/spillway-mq/spillway/internal/background/cluster"
 	"github.com/spillway-mq/spillway/internal/core/ownership"
-	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 

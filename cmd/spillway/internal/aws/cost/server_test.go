@@ -112,8 +112,8 @@ func TestQuietServerCommitsEachMessage(t *testing.T) {
 	near(t, "messages per commit", b.CommitMessages, 1)
 	near(t, "S3 puts", sum(b.Requests, "S3 puts"), 5)
 	near(t, "the smallest task", b.Process.Monthly, 730*(0.25*0.03238+0.5*0.00356))
-	if got := sum(b.Requests, "background jobs") * w.Rate * secondsPerMonth / 1e6; got < 0.05 || got > 0.5 {
-		t.Errorf("the background jobs cost $%.3f a month, want two lease renewals and a few reads per minute", got)
+	if got := sum(b.Requests, "background tasks") * w.Rate * secondsPerMonth / 1e6; got < 0.05 || got > 0.5 {
+		t.Errorf("the background tasks cost $%.3f a month, want two lease renewals and a few reads per minute", got)
 	}
 }
 

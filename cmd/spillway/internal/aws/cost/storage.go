@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
-	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/background"
+	"github.com/spillway-mq/spillway/internal/background/compact"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
@@ -75,7 +75,7 @@ func (v *simulation) visit(ctx context.Context) error {
 func (v *simulation) scheduledAfter(t time.Time) time.Time {
 	every := compactorEvery
 	if v.Server {
-		every = jobs.CompactInterval
+		every = background.CompactInterval
 	}
 	return t.Truncate(every).Add(every)
 }

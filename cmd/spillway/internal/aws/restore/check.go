@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/fsckreport"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
 	"github.com/spillway-mq/spillway/internal/lib/stall"
 	"github.com/spillway-mq/spillway/pkg/local"
 )

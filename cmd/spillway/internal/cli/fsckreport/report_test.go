@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
 )
 
 // TestFsckReportsObjectsTooNewToClassify verifies that a clean summary still mentions objects that are too new to

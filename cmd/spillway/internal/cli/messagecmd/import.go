@@ -180,14 +180,14 @@ func openJournal(src *source, t *client.Topic, file string, restart bool, beginn
 }
 
 // resume verifies that the topic still contains what earlier runs imported, and reports where this run continues.
-func (j *produceJob) resume(ctx context.Context, t *client.Topic, mayDuplicate bool) error {
-	err := j.RetryUnavailable(ctx, j.s, false, func() error { return j.journal.Verify(ctx, j.s.Client, t) })
-	if err != nil || j.journal.Read == 0 && j.journal.Cut == 0 {
+func (run *produceRun) resume(ctx context.Context, t *client.Topic, mayDuplicate bool) error {
+	err := run.RetryUnavailable(ctx, run.s, false, func() error { return run.journal.Verify(ctx, run.s.Client, t) })
+	if err != nil || run.journal.Read == 0 && run.journal.Cut == 0 {
 		return err
 	}
-	j.Notify("continuing after %s that were imported before", render.MessageCount(j.journal.Sent))
+	run.Notify("continuing after %s that were imported before", render.MessageCount(run.journal.Sent))
 	if mayDuplicate {
-		j.Notify("the earlier run was more than %v ago: if it was killed, up to 5,000 of the following messages may be stored twice",
+		run.Notify("the earlier run was more than %v ago: if it was killed, up to 5,000 of the following messages may be stored twice",
 			queue.ProducerWindow)
 	}
 	return nil
@@ -213,31 +213,31 @@ func (s *produceSettings) fingerprinter(ctx context.Context, src *source, topic 
 
 // explainResume prints how to resume an import that stopped at its first failure or at a truncated input.
 // before is the progress at the start of this run.
-func (j *produceJob) explainResume(before load.Progress, isTruncated bool) error {
-	at := j.journal.Progress
+func (run *produceRun) explainResume(before load.Progress, isTruncated bool) error {
+	at := run.journal.Progress
 	if at.Read == 0 {
 		return nil // no progress was saved
 	}
 	hint := "the same command continues the import"
 	// The file can be corrected only if the failed record is not among those already saved as done.
-	if at.Cut == 0 && (isTruncated || at.Read-before.Read == j.counts.Sent.Load()) {
+	if at.Cut == 0 && (isTruncated || at.Read-before.Read == run.counts.Sent.Load()) {
 		fix := "correct it in the file, and the same command continues the import; without --fail-fast it is skipped"
 		hint = "without --fail-fast the same command skips it and continues the import"
 		if isTruncated {
 			fix = "copy the file again, and the same command continues the import"
 			hint = fix
 		}
-		beginning, err := j.fingerprint(at.Read)
+		beginning, err := run.fingerprint(at.Read)
 		if err != nil {
 			return err
 		}
 		if beginning != "" {
-			if err := j.journal.Stop(beginning); err != nil {
+			if err := run.journal.Stop(beginning); err != nil {
 				return err
 			}
 			hint = fix
 		}
 	}
-	_, _ = fmt.Fprintln(j.Stderr, "spillway: "+hint)
+	_, _ = fmt.Fprintln(run.Stderr, "spillway: "+hint)
 	return nil
 }

@@ -307,29 +307,29 @@ func runProduce(ctx context.Context, env *app.Env, args []string, f produceFlags
 	if set.framed && src.size == 0 {
 		return exit.Usagef("%s is empty: was it copied completely?", src.name)
 	}
-	j := &produceJob{Env: env, s: s, topic: args[0], src: src, produceSettings: set}
-	if err := j.resolveTableFormat(ctx, &f); err != nil {
+	run := &produceRun{Env: env, s: s, topic: args[0], src: src, produceSettings: set}
+	if err := run.resolveTableFormat(ctx, &f); err != nil {
 		return err
 	}
 	if !f.create && src.size >= slowCheckBytes { // report a misspelled topic before the slow validation
-		if _, err := j.findTopic(ctx, &f); err != nil {
+		if _, err := run.findTopic(ctx, &f); err != nil {
 			return err
 		}
 	}
-	if err := j.checkInput(ctx, f.inputFlags); err != nil {
+	if err := run.checkInput(ctx, f.inputFlags); err != nil {
 		return err
 	}
-	if err := j.openTopic(ctx, &f); err != nil {
+	if err := run.openTopic(ctx, &f); err != nil {
 		return err
 	}
-	if j.uploadsWholeInput() && src.size < 0 {
+	if run.uploadsWholeInput() && src.size < 0 {
 		release, err := src.spool(ctx, f.maxRecord.Bytes)
 		if err != nil {
 			return err
 		}
 		defer release()
 	}
-	total, send, err := j.prepare()
+	total, send, err := run.prepare()
 	if err != nil {
 		return err
 	}
@@ -337,18 +337,18 @@ func runProduce(ctx context.Context, env *app.Env, args []string, f produceFlags
 	var bar *app.Progress
 	if f.Shown(env, app.IsTerminal(src.r)) {
 		bar = app.StartProgress(env.Stderr, total, true, func() (int64, string) {
-			return src.read.Load(), render.MessagesText(j.counts.Sent.Load(), j.counts.Failed.Load(), time.Since(started))
+			return src.read.Load(), render.MessagesText(run.counts.Sent.Load(), run.counts.Failed.Load(), time.Since(started))
 		})
 	}
 	sum, err := send(ctx)
 	bar.End()
-	j.report.End()
-	read, sent, failed := j.counts.Read.Load(), j.counts.Sent.Load(), j.counts.Failed.Load()
+	run.report.End()
+	read, sent, failed := run.counts.Read.Load(), run.counts.Sent.Load(), run.counts.Failed.Load()
 	interrupted := errors.Is(err, exit.ErrInterrupted)
 	if read == 0 && err != nil && !interrupted {
 		return inputError(src, err)
 	}
-	if printErr := printProduced(env, s, &j.counts, sum, time.Since(started), f); err == nil {
+	if printErr := printProduced(env, s, &run.counts, sum, time.Since(started), f); err == nil {
 		err = printErr
 	}
 	switch {
@@ -359,5 +359,5 @@ func runProduce(ctx context.Context, env *app.Env, args []string, f produceFlags
 	case err != nil:
 		return err
 	}
-	return j.outcome(&f)
+	return run.outcome(&f)
 }

@@ -49,26 +49,26 @@ func (r *RecordInput) Read(ctx context.Context, env *app.Env, s *app.Connection,
 		return err
 	}
 	defer src.close()
-	j := &produceJob{Env: env, s: s, src: src, produceSettings: set, allOrNothing: true}
-	if err := j.resolveTableFormat(ctx, &f); err != nil {
+	run := &produceRun{Env: env, s: s, src: src, produceSettings: set, allOrNothing: true}
+	if err := run.resolveTableFormat(ctx, &f); err != nil {
 		return err
 	}
-	if err := j.checkInput(ctx, f.inputFlags); err != nil {
+	if err := run.checkInput(ctx, f.inputFlags); err != nil {
 		return err
 	}
-	j.prepareRecords()
-	j.load.Synchronous = true
-	_, err = load.Run(ctx, src, sender, j.load, &j.counts)
-	j.report.End()
+	run.prepareRecords()
+	run.load.Synchronous = true
+	_, err = load.Run(ctx, src, sender, run.load, &run.counts)
+	run.report.End()
 	if err != nil {
 		return inputError(src, err)
 	}
-	if failed := j.counts.Failed.Load(); failed > 0 {
-		return exit.Usagef("%s: %s of %s records cannot be used; nothing was sent", src.name, units.Group(failed), units.Group(j.counts.Read.Load()))
+	if failed := run.counts.Failed.Load(); failed > 0 {
+		return exit.Usagef("%s: %s of %s records cannot be used; nothing was sent", src.name, units.Group(failed), units.Group(run.counts.Read.Load()))
 	}
-	notifyOfMissingKeys(env, &j.counts, f.key)
-	if j.emptyRows > 0 {
-		j.notifyOfEmptyRows()
+	notifyOfMissingKeys(env, &run.counts, f.key)
+	if run.emptyRows > 0 {
+		run.notifyOfEmptyRows()
 	}
 	return nil
 }

@@ -134,24 +134,24 @@ type pendingUpload struct {
 }
 
 // sendFiles uploads the inputs, several at a time, and submits each as a message.
-func (j *produceJob) sendFiles(ctx context.Context) (sum digest.Sum, err error) {
-	options := j.sender
+func (run *produceRun) sendFiles(ctx context.Context) (sum digest.Sum, err error) {
+	options := run.sender
 	options.Ordered = false // an ordered producer uploads one body at a time; the order within a key holds anyway
 	options.Lanes = cmp.Or(options.Lanes, 1)
-	options.DeliveryTimeout = min(j.s.Timeout, maxDeliveryTimeout)
-	producer, err := client.NewProducer(j.s.Client, j.topic, options)
+	options.DeliveryTimeout = min(run.s.Timeout, maxDeliveryTimeout)
+	producer, err := client.NewProducer(run.s.Client, run.topic, options)
 	if err != nil {
 		return sum, err
 	}
-	producer.OnRetry(j.report.Unavailable)
+	producer.OnRetry(run.report.Unavailable)
 	sending, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	files := j.src.uploadFiles()
+	files := run.src.uploadFiles()
 	pending := make(chan *pendingUpload, len(files))
 	go func() {
 		defer close(pending)
 		for _, file := range files {
-			pending <- j.startUpload(sending, producer, file)
+			pending <- run.startUpload(sending, producer, file)
 		}
 		_ = producer.Close(sending) // only repeats the errors of the results
 	}()
@@ -159,53 +159,53 @@ func (j *produceJob) sendFiles(ctx context.Context) (sum digest.Sum, err error) 
 		result := u.wait()
 		switch {
 		case result.Err == nil:
-			j.countUpload(u, &result)
+			run.countUpload(u, &result)
 			sum.Merge(u.sum)
 		case len(files) == 1:
 			abort(result.Err)
 		case sending.Err() != nil: // the cause is reported once, as the command's error
-			j.counts.Read.Add(1)
-			j.counts.Failed.Add(1)
+			run.counts.Read.Add(1)
+			run.counts.Failed.Add(1)
 		default:
-			j.counts.Read.Add(1)
-			j.counts.Failed.Add(1)
-			j.report.Failed(u.name, result.Err)
+			run.counts.Read.Add(1)
+			run.counts.Failed.Add(1)
+			run.report.Failed(u.name, result.Err)
 			if load.IsFatal(result.Err) {
 				abort(result.Err)
-			} else if j.load.FailFast {
+			} else if run.load.FailFast {
 				abort(load.ErrFailFast)
 			}
 		}
 	}
-	if j.counts.Sent.Load() == uint64(len(files)) {
+	if run.counts.Sent.Load() == uint64(len(files)) {
 		return sum, nil
 	}
 	return sum, context.Cause(sending)
 }
 
 // startUpload passes a file to the producer.
-func (j *produceJob) startUpload(ctx context.Context, producer *client.Producer, file uploadFile) *pendingUpload {
+func (run *produceRun) startUpload(ctx context.Context, producer *client.Producer, file uploadFile) *pendingUpload {
 	u := &pendingUpload{uploadFile: file, message: client.Message{
-		Key: j.load.Key, Headers: j.load.Headers, Delay: j.load.Delay, DeliverAt: j.load.DeliverAt, TTL: j.load.TTL, DedupID: j.load.DedupID,
+		Key: run.load.Key, Headers: run.load.Headers, Delay: run.load.Delay, DeliverAt: run.load.DeliverAt, TTL: run.load.TTL, DedupID: run.load.DedupID,
 	}}
-	if j.keyFromName {
+	if run.keyFromName {
 		u.message.Key = []byte(filepath.Base(file.name))
 	}
-	if j.typeFromName {
+	if run.typeFromName {
 		if contentType := mime.TypeByExtension(filepath.Ext(file.name)); contentType != "" {
 			u.message.Headers = withContentType(u.message.Headers, contentType)
 		}
 	}
 	u.err = context.Cause(ctx)
-	if u.err == nil && j.load.Checksum {
-		u.sum, u.err = j.checksumOf(ctx, file)
+	if u.err == nil && run.load.Checksum {
+		u.sum, u.err = run.checksumOf(ctx, file)
 	}
 	if u.err != nil {
 		return u
 	}
 	var reported int64
 	options := client.UploadOptions{Progress: func(done, _ int64) {
-		j.src.read.Add(done - reported)
+		run.src.read.Add(done - reported)
 		reported = done
 	}}
 	if file.content == nil {
@@ -227,7 +227,7 @@ func (u *pendingUpload) wait() client.Result {
 }
 
 // checksumOf reads a file for --checksum, and leaves its content at the start.
-func (j *produceJob) checksumOf(ctx context.Context, file uploadFile) (digest.Sum, error) {
+func (run *produceRun) checksumOf(ctx context.Context, file uploadFile) (digest.Sum, error) {
 	content := file.content
 	if content == nil {
 		opened, err := os.Open(file.name)
@@ -244,23 +244,23 @@ func (j *produceJob) checksumOf(ctx context.Context, file uploadFile) (digest.Su
 			return digest.Sum{}, fmt.Errorf("read for the checksum: %w", err)
 		}
 		left -= n
-		j.src.read.Add(n)
+		run.src.read.Add(n)
 	}
 	_, err := content.Seek(0, io.SeekStart)
 	return body.Sum(), err
 }
 
-func (j *produceJob) countUpload(u *pendingUpload, result *client.Result) {
-	j.report.Recovered()
-	if record := j.counts.Read.Add(1) - 1; record < j.load.KeepIDs {
-		j.counts.IDs.Set(record, result)
+func (run *produceRun) countUpload(u *pendingUpload, result *client.Result) {
+	run.report.Recovered()
+	if record := run.counts.Read.Add(1) - 1; record < run.load.KeepIDs {
+		run.counts.IDs.Set(record, result)
 	}
 	if len(u.message.Key) == 0 {
-		j.counts.Keyless.Add(1)
+		run.counts.Keyless.Add(1)
 	}
-	j.counts.Sent.Add(1)
+	run.counts.Sent.Add(1)
 	if result.Duplicate {
-		j.counts.AddDuplicate(&u.message)
+		run.counts.AddDuplicate(&u.message)
 	}
-	j.counts.Bytes.Add(uint64(u.size))
+	run.counts.Bytes.Add(uint64(u.size))
 }

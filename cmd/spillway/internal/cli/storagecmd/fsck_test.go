@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/background/fsck"
 )
 
 // TestFsckDoesNotLeakToken verifies that the token is not sent to a redirect target, and not at all with --auth none.
