@@ -47,8 +47,8 @@ func TestAddRejectsRecordsOverLimits(t *testing.T) {
 
 func wantField(t *testing.T, err error, kind queue.Kind, field string) {
 	t.Helper()
-	var e *queue.Error
-	if !errors.As(err, &e) || e.Kind != kind || e.Field != field || e.Op != "encode batch" || e.Message == "" {
+	e, ok := errors.AsType[*queue.Error](err)
+	if !ok || e.Kind != kind || e.Field != field || e.Op != "encode batch" || e.Message == "" {
 		t.Errorf("error %#v, want %v on %q", err, kind, field)
 	}
 }

@@ -132,8 +132,8 @@ func TestRetryAfterAndBackoff(t *testing.T) {
 		defer cancel()
 		began = time.Now()
 		_, err := c.GetSubscription(ctx, "orders", "billing")
-		var api *APIError
-		if !errors.As(err, &api) || api.RetryAfter != time.Minute || time.Since(began) != 0 {
+		api, ok := errors.AsType[*APIError](err)
+		if !ok || api.RetryAfter != time.Minute || time.Since(began) != 0 {
 			t.Errorf("got %v after %v, want an immediate error", err, time.Since(began))
 		}
 	})

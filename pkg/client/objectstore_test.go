@@ -80,8 +80,8 @@ func TestPersistentStoreRejectionIsNotRetryable(t *testing.T) {
 			return fault{}
 		}
 		_, err := s.client(Options{}).UploadBytes(t.Context(), "orders", []byte("x"))
-		var api *APIError
-		if !errors.As(err, &api) || api.Retryable || api.Code != queue.CodeForbidden || s.count("uploads") != defaultAttempts {
+		api, ok := errors.AsType[*APIError](err)
+		if !ok || api.Retryable || api.Code != queue.CodeForbidden || s.count("uploads") != defaultAttempts {
 			t.Errorf("got %+v after %d attempts", err, s.count("uploads"))
 		}
 	})

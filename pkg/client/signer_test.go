@@ -213,8 +213,8 @@ func TestSignerOptions(t *testing.T) {
 		"signer": {Signer: &fakeSigner{}, Token: "t"}, "max_request_bytes": {MaxRequestBytes: queue.MaxRequestBytes + 1},
 	} {
 		_, err := New("http://x", o)
-		var e *queue.Error
-		if !errors.As(err, &e) || e.Field != field {
+		e, ok := errors.AsType[*queue.Error](err)
+		if !ok || e.Field != field {
 			t.Errorf("%s: %v", field, err)
 		}
 	}

@@ -59,8 +59,8 @@ func (f *fixture) create(t *testing.T, name string, c Config) Status {
 
 func wantField(t *testing.T, err error, field string) {
 	t.Helper()
-	var e *queue.Error
-	if !errors.As(err, &e) || e.Field != field {
+	e, ok := errors.AsType[*queue.Error](err)
+	if !ok || e.Field != field {
 		t.Errorf("got error %v, want one on field %q", err, field)
 	}
 }

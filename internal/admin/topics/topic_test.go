@@ -337,8 +337,8 @@ func TestCreateSurvivesAConcurrentDelete(t *testing.T) {
 func TestListRejectsALongPrefix(t *testing.T) {
 	f := newFixture(t)
 	_, _, err := f.List(t.Context(), strings.Repeat("a", queue.MaxNameBytes+1), "", 10)
-	var e *queue.Error
-	if !errors.As(err, &e) || e.Field != "prefix" || e.Limit != queue.MaxNameBytes {
+	e, ok := errors.AsType[*queue.Error](err)
+	if !ok || e.Field != "prefix" || e.Limit != queue.MaxNameBytes {
 		t.Errorf("got %#v, want an error with the field prefix and its limit", err)
 	}
 }

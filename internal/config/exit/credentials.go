@@ -10,8 +10,8 @@ import (
 // credentialsLine returns advice for missing AWS credentials, or "" for any other error. It replaces the SDK's message,
 // which can be several hundred characters long, and matches on text because the error types differ by provider.
 func credentialsLine(err error, endpoint string) string {
-	var missing *sigv4.CredentialsError
-	if !errors.As(err, &missing) {
+	missing, ok := errors.AsType[*sigv4.CredentialsError](err)
+	if !ok {
 		return ""
 	}
 	text := strings.ToLower(missing.Error())

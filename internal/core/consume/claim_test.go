@@ -257,8 +257,8 @@ func TestClaimRefreshesTheMapAtASealedHead(t *testing.T) {
 
 func wantLimit(t *testing.T, err error, limit int) {
 	t.Helper()
-	var qerr *queue.Error
-	if !errors.As(err, &qerr) {
+	qerr, ok := errors.AsType[*queue.Error](err)
+	if !ok {
 		t.Errorf("got error %v, want one with the limit %d", err, limit)
 	} else if qerr.Limit != limit {
 		t.Errorf("error %v has the limit %v, want %d", err, qerr.Limit, limit)

@@ -148,8 +148,8 @@ func (a *archiver) keepAlive(ctx context.Context) (err error) {
 
 // explainTempDir adds advice to an error about a temporary file.
 func explainTempDir(err error, tempDir string) error {
-	var path *fs.PathError
-	if !errors.As(err, &path) || path.Path != tempDir && !strings.Contains(path.Path, backupDirPrefix) {
+	path, ok := errors.AsType[*fs.PathError](err)
+	if !ok || path.Path != tempDir && !strings.Contains(path.Path, backupDirPrefix) {
 		return err
 	}
 	e := &queue.Error{

@@ -140,8 +140,8 @@ func (u *user) noteError(what string, err error) {
 		u.rejections = append(u.rejections, fmt.Sprintf("%.6f client %d: %s: %v", time.Since(u.began).Seconds(), u.number, what, err))
 		u.mu.Unlock()
 	}
-	var api *client.APIError
-	if errors.As(err, &api) && (api.Code == queue.CodeInternal || api.Code == queue.CodeCorrupt || api.Code == queue.CodeInvalidArgument) {
+	api, ok := errors.AsType[*client.APIError](err)
+	if ok && (api.Code == queue.CodeInternal || api.Code == queue.CodeCorrupt || api.Code == queue.CodeInvalidArgument) {
 		u.violation("%s: %v", what, err)
 	}
 }

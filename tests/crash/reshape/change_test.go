@@ -36,8 +36,8 @@ func (c *changer) run(ctx context.Context, stop <-chan struct{}) error {
 			}
 			err = c.once(ctx, open)
 		}
-		var api *client.APIError
-		if errors.As(err, &api) && !slices.Contains(allowedRejections, api.Code) {
+		api, ok := errors.AsType[*client.APIError](err)
+		if ok && !slices.Contains(allowedRejections, api.Code) {
 			return fmt.Errorf("change of %s: %w", c.topic, err)
 		}
 		_ = pause(ctx, time.Duration(c.rng.IntN(120))*time.Millisecond)
@@ -88,8 +88,8 @@ func policies(ctx context.Context, c *client.Client, topic string, rng *rand.Ran
 			MinSegments: &least, MaxSegments: client.Of(least + rng.IntN(30)),
 			TargetMessagesPerSecond: client.Of(1 + rng.Int64N(50)),
 		}})
-		var api *client.APIError
-		if errors.As(err, &api) && api.Code != queue.CodeConflict {
+		api, ok := errors.AsType[*client.APIError](err)
+		if ok && api.Code != queue.CodeConflict {
 			return fmt.Errorf("update of %s: %w", topic, err)
 		}
 		_ = pause(ctx, time.Duration(300+rng.IntN(900))*time.Millisecond)

@@ -302,8 +302,8 @@ func (c *counters) addError(err error) {
 		return
 	}
 	code := "no response"
-	var api *client.APIError
-	if errors.As(err, &api) {
+	api, ok := errors.AsType[*client.APIError](err)
+	if ok {
 		code = string(api.Code)
 	}
 	c.mu.Lock()

@@ -86,8 +86,8 @@ func query(t *testing.T, dir string, queries ...string) []string {
 	cmd := exec.CommandContext(t.Context(), "node", "query.mjs", tools)
 	cmd.Stdin = strings.NewReader(strings.Join(append(lines, queries...), "\n") + "\n")
 	out, err := cmd.Output()
-	var failed *exec.ExitError
-	if errors.As(err, &failed) {
+	failed, ok := errors.AsType[*exec.ExitError](err)
+	if ok {
 		t.Fatalf("%v\n%s", err, failed.Stderr)
 	}
 	if err != nil {

@@ -156,8 +156,8 @@ func changedRow(changed *bool) func(pgconn.CommandTag) error {
 
 // withSubject returns a copy of a typed error that names key.
 func withSubject(err error, key string) error {
-	var typed *queue.Error
-	if !errors.As(err, &typed) {
+	typed, ok := errors.AsType[*queue.Error](err)
+	if !ok {
 		return err
 	}
 	named := *typed

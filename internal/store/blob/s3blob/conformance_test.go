@@ -196,8 +196,8 @@ func partsConform(t *testing.T, e endpoint) {
 func wantNoUploads(t testing.TB, client *s3.Client, bucket string) {
 	t.Helper()
 	out, err := client.ListMultipartUploads(context.Background(), &s3.ListMultipartUploadsInput{Bucket: &bucket})
-	var known smithy.APIError
-	if errors.As(err, &known) && known.ErrorCode() == "NoSuchUpload" {
+	known, ok := errors.AsType[smithy.APIError](err)
+	if ok && known.ErrorCode() == "NoSuchUpload" {
 		return // gofakes3 returns this for a bucket that never had an upload
 	}
 	if err != nil {

@@ -347,8 +347,8 @@ func TestDeleteUnderFaults(t *testing.T) {
 			w.faults.on("delete", 0, c.do)
 			err := w.Delete(context.Background(), "uploads/a", "uploads/b")
 			wantKind(t, err, c.want)
-			var e *queue.Error
-			if errors.As(err, &e) && strings.HasPrefix(c.name, "one key") && e.Subject != "uploads/b" {
+			e, ok := errors.AsType[*queue.Error](err)
+			if ok && strings.HasPrefix(c.name, "one key") && e.Subject != "uploads/b" {
 				t.Errorf("the error is about %q", e.Subject)
 			}
 		})

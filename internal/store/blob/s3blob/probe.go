@@ -200,8 +200,8 @@ func (p *probe) unsupported(problem string) error {
 // explain turns the failure of a request into an error that names the bucket and says what to do.
 func (p *probe) explain(err error) error {
 	status, code := statusOf(err)
-	var failed *queue.Error
-	if !errors.As(err, &failed) || failed.Subject == *p.bucket {
+	failed, ok := errors.AsType[*queue.Error](err)
+	if !ok || failed.Subject == *p.bucket {
 		return err
 	}
 	e := &queue.Error{Op: probeOp, Subject: *p.bucket, Kind: failed.Kind, Message: failed.Message, Err: failed.Err}

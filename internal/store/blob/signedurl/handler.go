@@ -223,8 +223,8 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 func fieldsOf(err error) (errorFields, int) {
 	code := queue.CodeOf(err)
 	fields := errorFields{Code: code, Message: code.Info().Doc, Retryable: code.Retryable()}
-	var e *queue.Error
-	if !errors.As(err, &e) || code.Status() == http.StatusInternalServerError {
+	e, ok := errors.AsType[*queue.Error](err)
+	if !ok || code.Status() == http.StatusInternalServerError {
 		return fields, code.Status()
 	}
 	if e.Message != "" {

@@ -202,8 +202,8 @@ func isTooLarge(message string) bool {
 
 // messageOf returns advice for the operator, or "" if there is none.
 func messageOf(err error) string {
-	var api smithy.APIError
-	if !errors.As(err, &api) {
+	api, ok := errors.AsType[smithy.APIError](err)
+	if !ok {
 		return ""
 	}
 	if isKeyFailure(api) {
@@ -239,8 +239,8 @@ func isWriteConflict(err error) bool {
 // conditionFailedItem reports whether err is a failed condition, and returns the item for which it failed. The item is
 // nil if it did not exist or the server did not return it.
 func conditionFailedItem(err error) (attrs, bool) {
-	var c *types.ConditionalCheckFailedException
-	if !errors.As(err, &c) {
+	c, ok := errors.AsType[*types.ConditionalCheckFailedException](err)
+	if !ok {
 		return nil, false
 	}
 	return c.Item, true

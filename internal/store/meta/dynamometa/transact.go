@@ -112,8 +112,8 @@ func (t *transaction) attempt(ctx context.Context) (done bool, err error) {
 		t.store.countWrite(out.ConsumedCapacity...)
 		return true, nil
 	}
-	var canceled *types.TransactionCanceledException
-	if !errors.As(err, &canceled) {
+	canceled, ok := errors.AsType[*types.TransactionCanceledException](err)
+	if !ok {
 		if isWriteConflict(err) && !c.ambiguous {
 			return false, nil
 		}

@@ -85,8 +85,8 @@ func TestBadMessagesAreSkipped(t *testing.T) {
 		r := readMessages(t, line+"\n"+`{"body":"next"}`)
 		var rec input.Record
 		err := r.Next(&rec)
-		var bad *input.BadRecord
-		if !errors.As(err, &bad) || bad.Line != 1 || !strings.Contains(err.Error(), want) {
+		bad, ok := errors.AsType[*input.BadRecord](err)
+		if !ok || bad.Line != 1 || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.50q: %v, want %q", line, err, want)
 		}
 		if err := r.Next(&rec); err != nil || string(rec.Body) != "next" {
