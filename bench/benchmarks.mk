@@ -34,7 +34,7 @@ bench_page = $(BIN)/bench page --series $(1) $(if $(wildcard $(BENCH_OUT)-$(1)/r
 
 .PHONY: jobs
 jobs: programs need-node ## compare the SDKs with BullMQ and Celery (PAIRS, SCALE, PEERS), and write the tables; takes six minutes
-	@tools/clients compat
+	@tools/clients runtime
 	@tools/peers bullmq celery
 	@tools/servers postgresql redis
 	@$(BIN)/bench jobs --source . --spillway $(BIN)/spillway --tools .tools/peers --servers .tools/servers --out $(BENCH_OUT)-jobs \
@@ -84,7 +84,7 @@ transfers: programs need-node ## move a large body with each SDK over a link tha
 
 .PHONY: features
 features: programs need-node ## time each feature of jobs through each interface (CASES, PAIRS, SCALE), and write the tables; takes three minutes
-	@tools/clients compat
+	@tools/clients runtime
 	@tools/servers postgresql
 	@$(BIN)/bench features --source . --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-features \
 		--docs docs/internals --commit "$$(git describe --always --dirty --tags)" --pairs $(PAIRS) --scale $(SCALE) --cases '$(CASES)'

@@ -64,7 +64,7 @@ var leaderRanOK = regexp.MustCompile(`"check":\s*"leader\.ran",\s*"status":\s*"o
 // TestLocalAWS runs `make local-aws`, which starts its own emulator, in a shell that is configured for another account.
 func TestLocalAWS(t *testing.T) {
 	// Download everything first, because the decoy is also the proxy. tools/clients installs boto3.
-	install := exec.CommandContext(t.Context(), "sh", "-ec", "tools/cdk; tools/ministack; tools/clients smoke; go mod download")
+	install := exec.CommandContext(t.Context(), "sh", "-ec", "tools/cdk; tools/ministack; tools/clients sdks; go mod download")
 	install.Dir = ".."
 	if output, err := install.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)

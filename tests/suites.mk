@@ -30,8 +30,8 @@ CONCURRENT_PACKAGES := /internal/(server|system|background(/compact)?|transport/
 CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/(produce|consume|catalog|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
 # The quick tests that `race` leaves to `race-all`. They repeat one path for each fault or for many megabytes, which is slow under the detector.
 REPETITIVE := (Each|Every)Step|^TestSnapshotIsDueOnlyIfItShortensARestore$$|^TestTextWithTooManyEscapesIsSentInBase64$$|^TestResponseEndsAtItsEncodedLimit$$
-# The smoke tests that `clients` leaves out, because each only repeats a part of the test without that suffix.
-CLIENT_SAMPLES := ^Test(PythonSDK|TypeScriptSDK|Scenarios)_Smoke$$
+# The tests of the suites `sdk-go`, `sdk-python` and `sdk-typescript`, which `clients` and `compat` leave out.
+SDK_TESTS := ^Test(Go|Python|TypeScript)SDK$$
 # The packages that `race-all` leaves out, because the race detector would find nothing: they use one goroutine,
 # measure simulated time, or run programs that are built without it.
 NEVER_RACE := /tests/(compat|perf/(flood|floodsearch|latency|leader|compactor)|crash/soak|platform)$$|/(cost|lineage)$$|/tools/|/docs$$
@@ -91,6 +91,8 @@ postgres_smoke_packages = $$(grep -lE '^func Test.*_Smoke\(' $(postgres_files) |
 # Naming these tests keeps the other tests of their packages from running again.
 postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|' -))$$
 go_test_postgres = go test -tags postgres -count=1 -timeout 20m -run "$(postgres_tests)" $(TESTFLAGS)
+# The scenarios mostly wait.
+go_test_sdk = go test -tags clients -count=1 -parallel 8 -timeout 30m
 go_test_kill = go test -count=1 -parallel $(TEST_PARALLEL) -timeout $(or $(KILL_TIMEOUT),15m) -run '^TestKill' $(TESTFLAGS) ./tests/crash/kill
 go_test_release = go test -json -count=1 -timeout 30m -run '^TestDryRun' $(TESTFLAGS)
 # `go test` hides the output of a passing test, and with it the report of a check that could not run. The summary of
@@ -167,10 +169,9 @@ cover: ## write the coverage of all tests to out/coverage.html
 ##@ Suites that install other software on first use; most need Node.js or Python
 
 .PHONY: compat
-compat: need-node ## check the APIs, SDKs, command line, settings, metrics and stored data against their baselines
+compat: ## check the APIs, command line, settings, metrics and stored data against their baselines
 	@tools/install oasdiff
-	@tools/clients compat
-	@go test -tags clients -count=1 -timeout 30m $(TESTFLAGS) ./tests/compat
+	@go test -tags clients -count=1 -timeout 30m -skip '$(SDK_TESTS)' $(TESTFLAGS) ./tests/compat
 	@go test -count=1 $(TESTFLAGS) -run '^TestCompatible' ./cmd/spillway/internal/cli
 
 .PHONY: smoke-aws
@@ -182,19 +183,24 @@ smoke-postgres: ## run the conformance suites and one failover on PostgreSQL, an
 	@tools/servers postgresql promtool
 	@go test -tags postgres -count=1 -p 1 -parallel $(TEST_PARALLEL) -run '$(SMOKE)' $(TESTFLAGS) $(postgres_smoke_packages)
 
-.PHONY: smoke-sdks
-smoke-sdks: need-node ## lint and type-check the SDKs, and run their basic scenarios against a server
-	@tools/clients smoke
-	@go test -tags clients -count=1 -timeout 30m -run '$(SMOKE)' $(TESTFLAGS) ./tests/external/clients
+.PHONY: sdk-go
+sdk-go: ## run the SDKs' scenarios with the Go SDK and the command line
+	@$(go_test_sdk) -run '^TestGoSDK$$' $(TESTFLAGS) ./tests/external/clients
 
-.PHONY: smoke-console
-smoke-console: console-check ## lint and type-check the web console, and run one scenario in Chromium
-	@go test -tags browser -count=1 -run '$(SMOKE)' $(TESTFLAGS) ./tests/external/console
+.PHONY: sdk-python
+sdk-python: need-node ## lint and type-check the Python SDK, compare it with its baseline, and run its tests and scenarios
+	@tools/clients sdks
+	@$(go_test_sdk) -run '^TestPythonSDK$$' $(TESTFLAGS) ./tests/external/clients ./tests/compat
+
+.PHONY: sdk-typescript
+sdk-typescript: need-node ## do the same for the TypeScript SDK
+	@tools/clients sdks
+	@$(go_test_sdk) -run '^TestTypeScriptSDK$$' $(TESTFLAGS) ./tests/external/clients ./tests/compat
 
 .PHONY: aws
 aws: need-node ## deploy to an AWS emulator and test from outside (AWS_ENDPOINT_URL, or tools/ministack starts one)
 	@echo "deploying to an emulator of AWS, and testing it there: about 20 to 40 minutes"
-	@tools/clients smoke
+	@tools/clients sdks
 	@$(with_emulator) go test -tags localstack -count=1 -timeout 60m -v $(TESTFLAGS) ./localstack-tests/...
 
 .PHONY: infra
@@ -216,7 +222,10 @@ postgres: ## test on real PostgreSQL, PgBouncer, nginx and S3-compatible servers
 	exit $$status
 
 .PHONY: console
-console: console-check ## lint and type-check the web console, and test it and the manual's site in Chromium (needs micromamba or conda)
+console: need-node ## lint and type-check the web console, and test it and the manual's site in Chromium (needs micromamba or conda)
+	@tools/console check >&2
+	@tools/chromium
+	@cd tests/external/console && npm run --silent check >&2
 	@$(MAKE) docs
 	@tools/servers postgresql minio
 	@go test -tags browser,postgres -count=1 -timeout 15m $(TESTFLAGS) ./tests/external/console ./tools/site
@@ -241,10 +250,10 @@ arm64: ## run the smoke test and the suite rie for linux/arm64 under QEMU; Linux
 	@tools/qemu $(TESTFLAGS)
 
 .PHONY: clients
-clients: need-node ## run the SDKs, SQS and SNS clients, and clients generated from docs/openapi.yaml against a server
+clients: need-node ## run the installed SDKs, the examples, SQS and SNS clients, and clients generated from docs/openapi.yaml against a server
 	@tools/clients
 	@tools/servers postgresql minio
-	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 30m -skip '$(CLIENT_SAMPLES)' $(TESTFLAGS) ./tests/external/clients
+	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 30m -skip '$(SDK_TESTS)' $(TESTFLAGS) ./tests/external/clients
 	@go test -tags clients -count=1 -run '^TestClientCommands$$' $(TESTFLAGS) ./docs
 
 .PHONY: sqs-more
@@ -265,7 +274,7 @@ packaging: ## run the container image (in a chroot if there is no engine) and ve
 .PHONY: bench
 bench: need-node ## test the bench module, with a short run of Spillway, NATS, the queues on PostgreSQL, the job queues, their features and the transfers
 	@tools/peers nats bullmq celery
-	@tools/clients smoke
+	@tools/clients sdks
 	@tools/servers postgresql minio redis
 	@cd bench && go test -tags peers,postgres -count=1 -timeout 10m $(TESTFLAGS) ./...
 
@@ -357,9 +366,3 @@ flood-search: ## search for collapses with generated loads on the model of Lambd
 .PHONY: race-build
 race-build:
 	@CGO_ENABLED=1 go list -race -export -test -deps $(concurrent_packages) >/dev/null
-
-.PHONY: console-check
-console-check: need-node
-	@tools/console check >&2
-	@tools/chromium
-	@cd tests/external/console && npm run --silent check >&2

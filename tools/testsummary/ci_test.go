@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -124,21 +125,29 @@ func TestCISkipsAStepOnlyAfterAPassWithTheSameInputs(t *testing.T) {
 	}
 }
 
-func TestCIRunsTheStepsThatReadAChangedSDK(t *testing.T) {
-	repo := newCheckout(t, map[string]string{
-		"quick": passingTest(t, "TestA", "fine\n"), "smoke-sdks": passingTest(t, "TestB", "fine\n"), "lint": "", "docs": "", "vuln": "",
-	})
-	const gate = ".ci/run quick smoke-sdks lint docs vuln"
-	repo.must(gate)
-	repo.write("sdk/typescript/src/worker.ts", "")
-	out := repo.must(gate)
-	for step, want := range map[string]string{"quick": "cached", "smoke-sdks": "ok", "lint": "cached", "docs": "ok"} {
-		if !strings.Contains(out, "=== "+step+": "+want+"\n") {
-			t.Errorf("%s is not %s: %s", step, want, out)
-		}
+func TestCIRunsTheStepsThatReadAChangedFile(t *testing.T) {
+	steps := []string{"quick", "sdk-go", "sdk-python", "sdk-typescript", "console", "infra", "lint", "generated", "vuln"}
+	outputs := make(map[string]string)
+	for _, name := range steps {
+		outputs[name] = passingTest(t, "Test"+name, "fine\n")
 	}
-	if out := repo.must(gate); !strings.Contains(out, "=== vuln: ok\n") {
-		t.Errorf("vuln did not consult its database again: %s", out)
+	repo, gate := newCheckout(t, outputs), ".ci/run "+strings.Join(steps, " ")
+	repo.must(gate)
+	// vuln always runs, because its database changes.
+	for file, want := range map[string]string{
+		"sdk/python/src/spillway/worker.py": "sdk-python vuln",
+		"sdk/python/src/spillway/types.py":  "sdk-python generated vuln",
+		"sdk/typescript/src/worker.ts":      "sdk-typescript console vuln",
+		"sdk/typescript/tests/a.test.ts":    "sdk-typescript vuln",
+		"docs/guide.md":                     "quick console infra generated vuln",
+		"internal/claim.go":                 strings.Join(steps, " "),
+	} {
+		repo.write(file, "")
+		out := repo.must(gate)
+		ran := slices.DeleteFunc(slices.Clone(steps), func(name string) bool { return strings.Contains(out, "=== "+name+": cached\n") })
+		if got := strings.Join(ran, " "); got != want {
+			t.Errorf("after a change to %s, the steps %q ran, want %q", file, got, want)
+		}
 	}
 }
 

@@ -198,7 +198,7 @@ func TestDjangoExample(t *testing.T) {
 	expectValue(t, "the outbox is removed", s.database.Holds("to_regnamespace('spillway') IS NULL"), true)
 }
 
-// TestLint_Smoke runs the linter on the example. Its types are checked here, because the gate does not install Django.
+// lintPython runs the linter on the example. Its types are checked here, because the gate does not install Django.
 func TestDjangoExampleTypes(t *testing.T) {
 	t.Parallel()
 	mypy := pythonCommand(t, "-m", "mypy", "--strict", "--cache-dir", t.TempDir(), ".")

@@ -7,6 +7,7 @@
 // The package also installs and tests the SDKs in sdk/, runs one set of scenarios with each SDK (see scenarios/), and runs
 // the programs in examples/, the SQS clients in sqs/ and the SNS clients in sns/.
 //
-// The tests need the build tag clients, because they require Node.js, Python and what tools/clients installs. Run them
-// with `make test SUITE=clients`. The tests whose names end in _Smoke need only what `tools/clients smoke` installs.
+// The tests need the build tag clients, because they require Node.js, Python and what tools/clients installs. The suites
+// sdk-go, sdk-python and sdk-typescript of `make test` run the test of one SDK, which needs only what `tools/clients sdks` installs.
+// `make test SUITE=clients` runs the others.
 package clients

@@ -37,6 +37,8 @@ type sdk struct {
 	failure string
 }
 
+func (s sdk) isCLI() bool { return s.name == "cli" }
+
 func checkout(t *testing.T) sdkworker.Checkout {
 	t.Helper()
 	return sdkworker.Checkout(absolute(t, "../../.."))

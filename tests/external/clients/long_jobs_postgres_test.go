@@ -25,14 +25,14 @@ const (
 func TestLongJobs(t *testing.T) {
 	t.Parallel()
 	binary := process.Build(t)
-	w := buildWorkers(t)
+	workers := allWorkers(t, binary)
 	storages := map[string]func(*testing.T) *deployment{
 		"folder": func(t *testing.T) *deployment { return startDeployment(t, binary) },
 		"postgresql": func(t *testing.T) *deployment {
 			return deploy(t, process.NewWith(t, process.Options{Binary: binary, Args: process.PostgresArgs(servers.Postgres(t).URL())}))
 		},
 	}
-	for _, s := range append(w.sdks(), w.cli(binary)) {
+	for _, s := range workers {
 		for storage, start := range storages {
 			for _, maxDeliveries := range []int{1, 3} {
 				t.Run(fmt.Sprintf("%s/%s/%d deliveries", s.name, storage, maxDeliveries), func(t *testing.T) {

@@ -23,8 +23,8 @@ func mediaSources(t *testing.T) (files []string) {
 	return files
 }
 
-// TestMediaExampleSize_Smoke checks the size that the example's README states.
-func TestMediaExampleSize_Smoke(t *testing.T) {
+// checkMediaSize checks the size that the example's README states.
+func checkMediaSize(t *testing.T) {
 	t.Parallel()
 	lines := 0
 	for _, file := range mediaSources(t) {
@@ -37,8 +37,8 @@ func TestMediaExampleSize_Smoke(t *testing.T) {
 	}
 }
 
-// TestMediaExampleTypes_Smoke checks the example's TypeScript against the sources of Spillway's packages. TestLint_Smoke checks the rest.
-func TestMediaExampleTypes_Smoke(t *testing.T) {
+// checkMediaTypes checks the example's TypeScript against the sources of Spillway's packages. lintPython and lintTypeScript check the rest.
+func checkMediaTypes(t *testing.T) {
 	t.Parallel()
 	tools, _, _ := installed(t)
 	dir := t.TempDir()

@@ -29,8 +29,8 @@ import (
 func deliveryScenarios() []scenario {
 	return []scenario{
 		{name: "failing handlers", run: failingHandlers},
-		{name: "slow key", run: slowKey, smoke: true},
-		{name: "server restart", run: serverRestart, smoke: true},
+		{name: "slow key", run: slowKey},
+		{name: "server restart", run: serverRestart},
 		{name: "large body", run: largeBody},
 		{name: "long retry", run: longRetry},
 		{name: "throwing hooks", run: throwingHooks},

@@ -19,7 +19,7 @@ func retryScenarios() []scenario {
 		{name: "postpone", run: postponeLastDelivery},
 		{name: "dead letter without a topic", run: deadLetterWithoutTopic},
 		{name: "dead letter to a sealed topic", run: deadLetterToSealedTopic},
-		{name: "secrets in a reason", run: secretsInReason, smoke: true},
+		{name: "secrets in a reason", run: secretsInReason},
 		{name: "jitter of the backoff", run: jitterOfBackoff},
 		{name: "jitter of the default backoff", run: jitterOfDefaultBackoff},
 	}

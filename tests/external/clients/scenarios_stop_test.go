@@ -18,10 +18,10 @@ func stopScenarios() []scenario {
 	return []scenario{
 		{name: "orderly stop", run: orderlyStop},
 		{name: "stop keeps reasons", run: stopKeepsReasons, cli: true},
-		{name: "failure during a stop", run: failureDuringStop, cli: true, smoke: true},
+		{name: "failure during a stop", run: failureDuringStop, cli: true},
 		{name: "dead letter during a stop", run: deadLetterDuringStop},
 		{name: "stop ends the poll", run: stopEndsPoll, cli: true},
-		{name: "stop behind a proxy", run: stopBehindProxy, cli: true, smoke: true},
+		{name: "stop behind a proxy", run: stopBehindProxy, cli: true},
 		{name: "stop with a hung server", run: stopWithHungServer},
 		{name: "stop with a hung handler", run: stopWithHungHandler},
 		{name: "stop with a hung handler of a key", run: stopWithHungHandlerOfKey},

@@ -15,8 +15,6 @@ type scenario struct {
 	run  func(*testing.T, *fixture)
 	// cli is set if the scenario also applies to `spillway consume` and `spillway produce`.
 	cli bool
-	// smoke is set if TestScenarios_Smoke runs the scenario.
-	smoke bool
 }
 
 func scenarios() []scenario {
@@ -24,87 +22,70 @@ func scenarios() []scenario {
 		pollingScenarios(), outageScenarios(), healthScenarios(), stopScenarios(), endpointScenarios(), ownerScenarios(), settingScenarios())
 }
 
-// TestScenarios runs every scenario with every SDK, and then the tests that need the same builds.
-func TestScenarios(t *testing.T) {
-	t.Parallel()
-	server := process.Build(t)
-	w := buildWorkers(t)
-	for _, s := range scenarios() {
-		s.runWithEach(t, server, w)
-	}
-	t.Run("one trace", func(t *testing.T) {
-		t.Parallel()
-		oneTrace(t, startDeployment(t, server), [...]command{
-			pythonCommand(t, "scenarios/traced.py"),
-			{args: []string{"node", w.typescript + "/traced.js"}},
-			{args: []string{w.goWorker, "traced"}},
-		})
-	})
-	t.Run("FastAPI health", func(t *testing.T) {
-		t.Parallel()
-		fastAPIHealth(t, startDeployment(t, server))
-	})
-	t.Run("FastAPI example", func(t *testing.T) {
-		t.Parallel()
-		fastAPIExample(t, startDeployment(t, server))
-	})
-}
-
-// TestScenarios_Smoke runs a few quick scenarios, including some of TestTransfers, with every SDK.
-func TestScenarios_Smoke(t *testing.T) {
-	t.Parallel()
-	server := process.Build(t)
-	w := buildWorkers(t)
-	for _, s := range scenarios() {
-		if s.smoke {
-			s.runWithEach(t, server, w)
+// runScenarios runs every scenario with each worker, and every scenario of transfers with one size and mode.
+func runScenarios(t *testing.T, server string, workers ...sdk) {
+	for _, w := range workers {
+		for _, s := range scenarios() {
+			if w.isCLI() && !s.cli {
+				continue
+			}
+			t.Run(w.name+"/"+s.name, func(t *testing.T) {
+				t.Parallel()
+				s.run(t, newFixture(t, server, w))
+			})
 		}
 	}
-	runTransferSample(t, server, w)
-}
-
-// runWithEach starts a parallel subtest for each worker to which the scenario applies.
-func (s scenario) runWithEach(t *testing.T, server string, w workers) {
-	sdks := w.sdks()
-	if s.cli {
-		sdks = append(sdks, w.cli(server))
-	}
-	for _, sdk := range sdks {
-		t.Run(sdk.name+"/"+s.name, func(t *testing.T) {
-			t.Parallel()
-			s.run(t, newFixture(t, server, sdk))
-		})
+	for _, s := range transferScenarios() {
+		s.runWithEach(t, server, workers, s.cases()[:1])
 	}
 }
 
-// workers holds the programs of scenarios/.
-type workers struct {
-	// typescript is the folder with the compiled TypeScript workers.
-	typescript            string
-	goWorker              string
-	python, pythonAsyncio command
+// TestGoSDK runs the scenarios with pkg/client and the command line, which have their other tests in their own packages.
+func TestGoSDK(t *testing.T) {
+	t.Parallel()
+	server := process.Build(t)
+	runScenarios(t, server, goWorkers(t, server)...)
 }
 
-func buildWorkers(t *testing.T) workers {
+func TestOneTraceThroughAllSDKs(t *testing.T) {
+	t.Parallel()
+	oneTrace(t, startDeployment(t, process.Build(t)), [...]command{
+		pythonCommand(t, "scenarios/traced.py"),
+		{args: []string{"node", buildTypeScript(t, "scenarios/traced.ts") + "/traced.js"}},
+		{args: []string{buildGoWorker(t), "traced"}},
+	})
+}
+
+// allWorkers builds the programs of scenarios/. The first uses the Go SDK.
+func allWorkers(t *testing.T, server string) []sdk {
 	t.Helper()
-	return workers{
-		typescript:    buildTypeScript(t, "scenarios/worker.ts", "scenarios/traced.ts"),
-		goWorker:      process.Build(t, "-tags", "clients", "./scenarios/goworker"),
-		python:        pythonCommand(t, "scenarios/worker.py"),
-		pythonAsyncio: pythonCommand(t, "scenarios/worker_async.py"),
-	}
+	return append(slices.Concat(goWorkers(t, server), pythonWorkers(t)), typeScriptWorker(t))
 }
 
-func (w workers) sdks() []sdk {
+// goWorkers returns the worker of the Go SDK, and the one that runs the command line of the given program.
+func goWorkers(t *testing.T, server string) []sdk {
+	t.Helper()
+	args := []string{buildGoWorker(t)}
 	return []sdk{
-		{"go", command{args: []string{w.goWorker}}, "*main.rejectedError: status 500"},
-		{"python", w.python, "ValueError: status 500"},
-		{"asyncio", w.pythonAsyncio, "ValueError: status 500"},
-		{"typescript", command{args: []string{"node", w.typescript + "/worker.js"}}, "RangeError: status 500"},
+		{"go", command{args: args}, "*main.rejectedError: status 500"},
+		{name: "cli", command: command{args: args, env: []string{"WORKER_CLI=" + server}, stopStatus: 130}},
 	}
 }
 
-// cli returns the worker that runs the command line of the given program.
-func (w workers) cli(binary string) sdk {
-	return sdk{name: "cli", command: command{args: []string{w.goWorker}, env: []string{"WORKER_CLI=" + binary}, stopStatus: 130}}
+func buildGoWorker(t *testing.T) string {
+	t.Helper()
+	return process.Build(t, "-tags", "clients", "./scenarios/goworker")
+}
+
+func pythonWorkers(t *testing.T) []sdk {
+	t.Helper()
+	return []sdk{
+		{"python", pythonCommand(t, "scenarios/worker.py"), "ValueError: status 500"},
+		{"asyncio", pythonCommand(t, "scenarios/worker_async.py"), "ValueError: status 500"},
+	}
+}
+
+func typeScriptWorker(t *testing.T) sdk {
+	t.Helper()
+	return sdk{"typescript", command{args: []string{"node", buildTypeScript(t, "scenarios/worker.ts") + "/worker.js"}}, "RangeError: status 500"}
 }

@@ -14,7 +14,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -25,9 +24,9 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-// TestPythonSDK runs the examples on an installation from git, which has only the dependencies that the package declares and therefore no
+// TestPythonPackage runs the examples on an installation from git, which has only the dependencies that the package declares and therefore no
 // OpenTelemetry. It runs the package's tests on an installation from a wheel.
-func TestPythonSDK(t *testing.T) {
+func TestPythonPackage(t *testing.T) {
 	t.Parallel()
 	_, python, _ := installed(t)
 	repository, dir, env := sdkRepository(t), t.TempDir(), sdkServer(t)
@@ -59,9 +58,9 @@ func TestPythonSDK(t *testing.T) {
 	run(t, source+"/tests", []string{python + "/python", "-m", "unittest", "discover"}, append(env, "PYTHONPATH="+dir+"/wheel")...)
 }
 
-// TestTypeScriptSDK runs the examples on an installation from git, which has only the dependencies that the package declares and therefore
+// TestTypeScriptPackage runs the examples on an installation from git, which has only the dependencies that the package declares and therefore
 // no OpenTelemetry. It runs the package's tests on an installation from a tarball.
-func TestTypeScriptSDK(t *testing.T) {
+func TestTypeScriptPackage(t *testing.T) {
 	t.Parallel()
 	_, _, node := installed(t)
 	repository, dir, env := sdkRepository(t), t.TempDir(), sdkServer(t)
@@ -165,52 +164,6 @@ func runCommonJS(t *testing.T, tarball string, env []string) {
 	compile(t, dir)
 	run(t, dir, []string{"node", "imported.mjs"})
 	run(t, dir, []string{"node_modules/.bin/jest", "--testTimeout=300000", "--cacheDirectory", t.TempDir()}, env...)
-}
-
-// TestLint_Smoke runs the linters, and Python's strict type checker.
-func TestLint_Smoke(t *testing.T) {
-	t.Parallel()
-	_, python, node := installed(t)
-	const sdk = "../../../sdk/python"
-	typed := []string{"src", "examples", absolute(t, "scenarios"), absolute(t, "link_dependencies.py"), "../../examples/fastapi"}
-	typed = append(typed, "../../examples/media/analyze.py", "../../examples/auditor")
-	untyped := []string{"tests", absolute(t, "sqs"), absolute(t, "sns"), "../../localstack-tests/handlers", "../../tools/typegen"}
-	untyped = append(untyped, "../../localstack-tests/apps", "../../examples/django") // for the last, see TestDjangoExampleTypes
-	for _, action := range [][]string{{python + "/ruff", "check"}, {python + "/ruff", "format", "--diff"}} {
-		run(t, sdk, slices.Concat(action, []string{"--no-cache", "--config", "pyproject.toml"}, typed, untyped))
-	}
-	run(t, sdk, append([]string{python + "/mypy", "--strict", "--cache-dir", t.TempDir()}, typed...))
-	run(t, "../../..", []string{
-		node + "/.bin/oxlint", "--deny", "correctness", "--deny", "suspicious",
-		"sdk", "examples", "tests/external/clients/sqs", "tests/external/clients/scenarios",
-		"tools/typegen", "tests/external/clients/sns", "tests/external/clients/typescript/jest", "localstack-tests/apps",
-		"tests/external/clients/typescript/runtimes",
-	})
-}
-
-// TestPythonSDK_Smoke runs the package's tests on its source, without an installation.
-func TestPythonSDK_Smoke(t *testing.T) {
-	t.Parallel()
-	unittest := pythonCommand(t, "-m", "unittest", "discover")
-	run(t, "../../../sdk/python/tests", unittest.args, append(sdkServer(t), unittest.env...)...)
-}
-
-// TestTypeScriptSDK_Smoke checks the types of the SDK and of the programs that use it, and runs its tests without an installation.
-// TestScenarios_Smoke compiles the workers in scenarios/.
-func TestTypeScriptSDK_Smoke(t *testing.T) {
-	t.Parallel()
-	_, _, node := installed(t)
-	dir := t.TempDir()
-	run(t, "../../../sdk/typescript", []string{"sh", "-c", `cp -R src examples tests *.json "$0"`, dir})
-	run(t, "../../..", []string{
-		"cp", "examples/node-worker/worker.js", "tests/external/clients/sqs/with_javascript.mts",
-		"tests/external/clients/sns/with_validator.mts", dir,
-	})
-	run(t, dir, []string{"ln", "-s", node, "node_modules"})
-	run(t, dir, []string{"npm", "run", "prepare"})
-	run(t, dir, []string{node + "/.bin/tsc", "--project", "tsconfig.web.json"})
-	run(t, dir, []string{"sh", "-c", `"$0" --checkJs --rootDir . --outDir out examples/*.ts tests/*.ts *.mts worker.js ` + tscFlags, node + "/.bin/tsc"})
-	run(t, dir+"/out/tests", []string{"sh", "-c", "node --test *.test.js"}, append(sdkServer(t), consumerRules(t))...)
 }
 
 // consumerRules returns the variable through which a copy of the TypeScript tests finds the cases that all SDKs share.

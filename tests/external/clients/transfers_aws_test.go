@@ -19,7 +19,7 @@ func TestTransfersToAStrictBucket(t *testing.T) {
 	t.Parallel()
 	const key = "arn:aws:kms:eu-west-1:111122223333:key/k"
 	binary := process.Build(t)
-	w := buildWorkers(t)
+	workers := allWorkers(t, binary)
 	account := fakestores.New(t)
 	account.DeployWithoutToken("table", "bucket")
 	account.DemandKey(key)
@@ -41,7 +41,7 @@ func TestTransfersToAStrictBucket(t *testing.T) {
 		return []string{"serve", "--listen", addr, "--aws", "--table", "table", "--bucket", "bucket", "--region", fakestores.Region, "--kms-key", key}
 	}})
 	d := linkedDeployment{deployment: deploy(t, server), link: startLink(t, stores.Endpoint)} // the URLs bypass the link
-	eachTransfer(t, d, append(w.sdks(), w.cli(binary)), func(t *testing.T, x *transfer) {
+	eachTransfer(t, d, workers, func(t *testing.T, x *transfer) {
 		conflicting.Store(nil)
 		x.expectUploaded(x.startUpload(settings{}))
 		expectValue(t, "completions that conflicted", conflicts.Swap(0), map[int64]int32{singleBytes: 0, partsBytes: 1}[x.size])

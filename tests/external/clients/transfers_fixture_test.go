@@ -178,7 +178,7 @@ func (x *transfer) expectSent(producer *program) faultylink.Traffic {
 		expectValue(x.t, "total of a progress report", total, x.size)
 		done = append(done, bytes)
 	}
-	if x.name != "cli" && (len(done) < 2 || !slices.IsSorted(done) || done[len(done)-1] != x.size) {
+	if !x.isCLI() && (len(done) < 2 || !slices.IsSorted(done) || done[len(done)-1] != x.size) {
 		x.t.Errorf("the progress was %v, want it to rise to %d in steps", done, x.size)
 	}
 	return x.link.TakeTraffic()

@@ -18,11 +18,11 @@ import (
 func TestTransfersOnPostgres(t *testing.T) {
 	t.Parallel()
 	binary := process.Build(t)
-	w := buildWorkers(t)
+	workers := allWorkers(t, binary)
 	t.Run("without a bucket", func(t *testing.T) {
 		t.Parallel()
 		d := startBehindLink(t, binary, "--postgres", servers.Postgres(t).URL())
-		eachTransfer(t, d, append(w.sdks(), w.cli(binary)), func(t *testing.T, x *transfer) {
+		eachTransfer(t, d, workers, func(t *testing.T, x *transfer) {
 			expectValue(t, "uploaded bytes", x.expectSent(x.startUpload(settings{})).Uploaded(), x.size)
 			x.expectDownloaded(x.startDownload(settings{}), 0)
 		})
@@ -30,12 +30,12 @@ func TestTransfersOnPostgres(t *testing.T) {
 	t.Run("with a bucket", func(t *testing.T) {
 		t.Parallel()
 		d, serverLink := startWithBucket(t, binary)
-		eachTransfer(t, d, append(w.sdks(), w.cli(binary)), func(t *testing.T, x *transfer) {
+		eachTransfer(t, d, workers, func(t *testing.T, x *transfer) {
 			expectValue(t, "uploaded bytes", x.expectSent(x.startUpload(settings{})).Uploaded(), x.size)
 			expectNoReadBack(t, serverLink, x.expectDownloaded(x.startDownload(settings{}), 0))
 		})
 		t.Run("without a checksum", func(t *testing.T) {
-			x := newTransferOn(t, d, w.sdks()[0], singleBytes, "url")
+			x := newTransferOn(t, d, workers[0], singleBytes, "url")
 			x.uploadWithoutChecksum()
 			consumer := x.startDownload(settings{})
 			consumer.expectExit(0)

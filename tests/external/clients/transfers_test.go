@@ -47,8 +47,6 @@ type transferScenario struct {
 	modes []string
 	// cliOnly excludes the SDKs.
 	cliOnly bool
-	// smoke is set if the gate runs the scenario, with its last size and its first mode.
-	smoke bool
 }
 
 func transferScenarios() []transferScenario {
@@ -57,7 +55,7 @@ func transferScenarios() []transferScenario {
 	breaks, silence := faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.Silence, At: faultAt}
 	return []transferScenario{
 		{name: "upload/clean", run: uploadCleanly},
-		{name: "upload/break", run: uploadResumes(breaks, settings{}), smoke: true},
+		{name: "upload/break", run: uploadResumes(breaks, settings{})},
 		{name: "upload/break with a pipe", run: uploadResumes(breaks, settings{"pipe": true}), cliOnly: true},
 		{name: "upload/silence", run: uploadResumes(silence, settings{"stall_timeout": impatience})},
 		{name: "upload/slowness", run: uploadSlowly},
@@ -67,10 +65,10 @@ func transferScenarios() []transferScenario {
 		{name: "upload/delays only its key", run: uploadDelaysOnlyItsKey, sizes: single},
 
 		{name: "download/clean", run: downloadCleanly, modes: both},
-		{name: "download/break", run: downloadResumes(breaks, settings{}), modes: both, smoke: true},
+		{name: "download/break", run: downloadResumes(breaks, settings{}), modes: both},
 		{name: "download/silence", run: downloadResumes(silence, settings{"stall_timeout": impatience}), modes: both},
 		{name: "download/slowness", run: downloadSlowly, modes: both},
-		{name: "download/flipped bit", run: streamWithFlippedBit, modes: stream, smoke: true},
+		{name: "download/flipped bit", run: streamWithFlippedBit, modes: stream},
 		{name: "download/flipped bit", run: fileWithFlippedBit, modes: file},
 		{name: "download/flipped bit on disk", run: downloadDamagedObject, modes: both},
 		{name: "download/expired URL", run: downloadWithExpiredURL, modes: both},
@@ -81,47 +79,49 @@ func transferScenarios() []transferScenario {
 	}
 }
 
+// TestTransfers runs the sizes and modes that runScenarios leaves out.
 func TestTransfers(t *testing.T) {
 	t.Parallel()
 	binary := process.Build(t)
-	w := buildWorkers(t)
+	workers := allWorkers(t, binary)
 	for _, s := range transferScenarios() {
-		s.runWithEach(t, binary, w)
+		s.runWithEach(t, binary, workers, s.cases()[1:])
 	}
 }
 
-// runTransferSample runs the gate's sample of TestTransfers.
-func runTransferSample(t *testing.T, binary string, w workers) {
-	for _, s := range transferScenarios() {
-		if s.smoke {
-			s.sizes = []int64{partsBytes}
-			s.modes = s.modes[:min(1, len(s.modes))]
-			s.runWithEach(t, binary, w)
-		}
-	}
+type transferCase struct {
+	size int64
+	mode string
 }
 
-// runWithEach starts a parallel subtest for each worker, size and mode.
-func (s transferScenario) runWithEach(t *testing.T, binary string, w workers) {
-	sdks := []sdk{w.cli(binary)}
-	if !s.cliOnly {
-		sdks = append(sdks, w.sdks()...)
-	}
+// cases returns each size with each mode. The first has several parts, if the scenario allows that.
+func (s transferScenario) cases() (all []transferCase) {
 	if s.sizes == nil {
-		s.sizes = []int64{singleBytes, partsBytes}
+		s.sizes = []int64{partsBytes, singleBytes}
 	}
-	if len(s.modes) == 0 {
+	if s.modes == nil {
 		s.modes = []string{"file"}
 	}
+	for _, size := range s.sizes {
+		for _, mode := range s.modes {
+			all = append(all, transferCase{size, mode})
+		}
+	}
+	return all
+}
+
+// runWithEach starts a parallel subtest for each worker and case.
+func (s transferScenario) runWithEach(t *testing.T, binary string, workers []sdk, cases []transferCase) {
 	sizeNames := map[int64]string{singleBytes: "single", partsBytes: "parts", neverInlineBytes: "large"}
-	for _, sdk := range sdks {
-		for _, size := range s.sizes {
-			for _, mode := range s.modes {
-				t.Run(strings.Join([]string{sdk.name, s.name, sizeNames[size], mode}, "/"), func(t *testing.T) {
-					t.Parallel()
-					s.run(t, newTransfer(t, startOnDataFolder(t, binary), sdk, size, mode))
-				})
-			}
+	for _, w := range workers {
+		if s.cliOnly && !w.isCLI() {
+			continue
+		}
+		for _, c := range cases {
+			t.Run(strings.Join([]string{w.name, s.name, sizeNames[c.size], c.mode}, "/"), func(t *testing.T) {
+				t.Parallel()
+				s.run(t, newTransfer(t, startOnDataFolder(t, binary), w, c.size, c.mode))
+			})
 		}
 	}
 }

@@ -19,9 +19,6 @@ type result struct {
 
 func TestInBrowser(t *testing.T) { runInBrowser(t, process.Build(t)) }
 
-// TestInBrowser_Smoke runs one short scenario, which needs only what tools/chromium installs.
-func TestInBrowser_Smoke(t *testing.T) { runInBrowser(t, process.Build(t), "smoke.test.js") }
-
 // runInBrowser runs the tests of the given files, or of all files, and reports each as a subtest.
 func runInBrowser(t *testing.T, binary string, files ...string) {
 	t.Helper()

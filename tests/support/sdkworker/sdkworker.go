@@ -1,5 +1,5 @@
 // Package sdkworker builds the workers in tests/external/clients/scenarios, which drive each SDK and the command line through
-// the same commands. The README in that folder describes them. They need what `tools/clients smoke` installs.
+// the same commands. The README in that folder describes them. They need what `tools/clients sdks` installs.
 //
 // The package does not depend on a test, because the benchmarks use it too.
 package sdkworker

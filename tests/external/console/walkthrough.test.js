@@ -1,4 +1,4 @@
-// The scenario of TestInBrowser_Smoke: an operator goes from the overview to a redrive.
+// An operator goes from the overview to a redrive.
 import assert from "node:assert/strict";
 import { test } from "./support/browser.js";
 import { button, confirm, region, rows, shows, view } from "./support/page.js";

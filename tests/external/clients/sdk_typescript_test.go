@@ -1,0 +1,47 @@
+//go:build clients
+
+package clients
+
+import (
+	"testing"
+
+	"github.com/spillway-mq/spillway/tests/support/process"
+)
+
+// TestTypeScriptSDK checks the SDK's source, without an installation. It reads no file of the Python SDK, which .ci/inputs relies on.
+func TestTypeScriptSDK(t *testing.T) {
+	t.Parallel()
+	t.Run("tests", runTypeScriptTests)
+	t.Run("lint", lintTypeScript)
+	t.Run("media example/size", checkMediaSize)
+	t.Run("media example/types", checkMediaTypes)
+	runScenarios(t, process.Build(t), typeScriptWorker(t))
+}
+
+// runTypeScriptTests also checks the types of the SDK, and of the programs that use it.
+func runTypeScriptTests(t *testing.T) {
+	t.Parallel()
+	_, _, node := installed(t)
+	dir := t.TempDir()
+	run(t, "../../../sdk/typescript", []string{"sh", "-c", `cp -R src examples tests *.json "$0"`, dir})
+	run(t, "../../..", []string{
+		"cp", "examples/node-worker/worker.js", "tests/external/clients/sqs/with_javascript.mts",
+		"tests/external/clients/sns/with_validator.mts", "tests/external/clients/scenarios/traced.ts", dir,
+	})
+	run(t, dir, []string{"ln", "-s", node, "node_modules"})
+	run(t, dir, []string{"npm", "run", "prepare"})
+	run(t, dir, []string{node + "/.bin/tsc", "--project", "tsconfig.web.json"})
+	run(t, dir, []string{"sh", "-c", `"$0" --checkJs --rootDir . --outDir out examples/*.ts tests/*.ts *.*ts worker.js ` + tscFlags, node + "/.bin/tsc"})
+	run(t, dir+"/out/tests", []string{"sh", "-c", "node --test *.test.js"}, append(sdkServer(t), consumerRules(t))...)
+}
+
+func lintTypeScript(t *testing.T) {
+	t.Parallel()
+	_, _, node := installed(t)
+	run(t, "../../..", []string{
+		node + "/.bin/oxlint", "--deny", "correctness", "--deny", "suspicious",
+		"sdk", "examples", "tests/external/clients/sqs", "tests/external/clients/scenarios",
+		"tools/typegen", "tests/external/clients/sns", "tests/external/clients/typescript/jest", "localstack-tests/apps",
+		"tests/external/clients/typescript/runtimes",
+	})
+}
