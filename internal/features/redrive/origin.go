@@ -41,16 +41,16 @@ type candidate struct {
 
 // originTopic returns the name and ID of the topic in which a message failed at the given time, or the zero Name if the
 // message cannot go back.
-func (j *job) originTopic(ctx context.Context, from origin, failedAt queue.Millis) (_ record.Name, err error) {
-	found, known := j.routes.origins[from]
+func (mv *mover) originTopic(ctx context.Context, from origin, failedAt queue.Millis) (_ record.Name, err error) {
+	found, known := mv.routes.origins[from]
 	if !known {
-		if found, err = j.candidates(ctx, from); err != nil {
+		if found, err = mv.candidates(ctx, from); err != nil {
 			return record.Name{}, err
 		}
-		if j.routes.origins == nil {
-			j.routes.origins = make(map[origin][]candidate)
+		if mv.routes.origins == nil {
+			mv.routes.origins = make(map[origin][]candidate)
 		}
-		j.routes.origins[from] = found
+		mv.routes.origins[from] = found
 	}
 	if len(found) > 1 {
 		if i := slices.IndexFunc(found, func(c candidate) bool { return c.namedSince != 0 && c.namedSince <= failedAt }); i >= 0 {
@@ -70,10 +70,10 @@ func (j *job) originTopic(ctx context.Context, from origin, failedAt queue.Milli
 
 // candidates returns the topics with the strongest evidence of being the origin, provided that they feed the redrive's
 // topic.
-func (j *job) candidates(ctx context.Context, from origin) (all []candidate, _ error) {
-	named, err := j.Catalog.Reload(ctx, from.topic)
+func (mv *mover) candidates(ctx context.Context, from origin) (all []candidate, _ error) {
+	named, err := mv.Catalog.Reload(ctx, from.topic)
 	if err == nil {
-		c, err := j.evaluate(ctx, named, record.Name{Name: named.Name, Topic: named.ID()}, from)
+		c, err := mv.evaluate(ctx, named, record.Name{Name: named.Name, Topic: named.ID()}, from)
 		if err != nil {
 			return nil, err
 		}
@@ -87,20 +87,20 @@ func (j *job) candidates(ctx context.Context, from origin) (all []candidate, _ e
 	} else if !queue.Is(err, queue.KindNotFound) {
 		return nil, err
 	}
-	for name, err := range meta.Records[*record.Name](ctx, j.Meta, meta.Range{PK: record.NamespacePK}) {
+	for name, err := range meta.Records[*record.Name](ctx, mv.Meta, meta.Range{PK: record.NamespacePK}) {
 		if err != nil {
 			return nil, err
 		}
 		if name.IsLink() || name.First == "" && name.Name != from.topic { // it has never had the name
 			continue
 		}
-		m, err := j.Catalog.OpenID(ctx, name.Name, name.Topic)
+		m, err := mv.Catalog.OpenID(ctx, name.Name, name.Topic)
 		if queue.Is(err, queue.KindNotFound) {
 			continue
 		} else if err != nil {
 			return nil, err
 		}
-		c, err := j.evaluate(ctx, m, *name, from)
+		c, err := mv.evaluate(ctx, m, *name, from)
 		if err != nil {
 			return nil, err
 		}
@@ -118,7 +118,7 @@ func strongest(all []candidate) []candidate {
 }
 
 // evaluate collects the evidence that a topic is the origin.
-func (j *job) evaluate(ctx context.Context, m *catalog.Map, name record.Name, from origin) (candidate, error) {
+func (mv *mover) evaluate(ctx context.Context, m *catalog.Map, name record.Name, from origin) (candidate, error) {
 	c := candidate{Name: name}
 	if name.Name == from.topic {
 		c.namedSince = name.Created
@@ -126,12 +126,12 @@ func (j *job) evaluate(ctx context.Context, m *catalog.Map, name record.Name, fr
 			c.namedSince = m.Topic.Modified // a rename modifies the topic
 		}
 	}
-	if sub := m.Subscriptions[from.subscription]; sub != nil && sub.DeadLetters() && m.ID() != j.request.Topic {
-		dead, err := j.Catalog.DeadLetterTopic(ctx, m, sub)
+	if sub := m.Subscriptions[from.subscription]; sub != nil && sub.DeadLetters() && m.ID() != mv.request.Topic {
+		dead, err := mv.Catalog.DeadLetterTopic(ctx, m, sub)
 		if err != nil && !queue.Is(err, queue.KindNotFound) {
 			return c, err
 		}
-		c.feeds = err == nil && dead.ID() == j.request.Topic
+		c.feeds = err == nil && dead.ID() == mv.request.Topic
 	}
 	seg, err := m.Find(ctx, from.segment)
 	switch {
