@@ -3,10 +3,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { Client, type Consumer, type Message } from "spillway-mq";
-import { freezeClock, holdTimers, proxy, setUp, token, until } from "./support.js";
+import { advance, holdTimers } from "./clock.js";
+import { proxy, setUp, token, until } from "./support.js";
 
-test("claims grow for fast handlers, up to the limit", async (t) => {
-  freezeClock(t);
+test("claims grow for fast handlers, up to the limit", async () => {
   for (const [max_messages, want] of [[undefined, [1, 11, 121, 1000]], [50, [1, 11, 50, 50]]] as const) {
     const { producer, seal, consumer, requests } = await setUp();
     for (let i = 0; i < 140; i++) producer.send("a");
@@ -16,8 +16,7 @@ test("claims grow for fast handlers, up to the limit", async (t) => {
   }
 });
 
-test("a rate limit bounds the lookahead", async (t) => {
-  freezeClock(t);
+test("a rate limit bounds the lookahead", async () => {
   const { producer, seal, consumer, requests } = await setUp({ rate_limit: { deliveries: 4, burst: 100 } });
   for (let i = 0; i < 30; i++) producer.send("a");
   await seal();
@@ -25,8 +24,7 @@ test("a rate limit bounds the lookahead", async (t) => {
   assert.deepEqual(requests.claims.slice(0, 3).map((claim) => claim.max_messages), [1, 3, 3]);
 });
 
-test("when a handler turns slow, the waiting messages go back in one request, and claims stay small", async (t) => {
-  const advance = freezeClock(t);
+test("when a handler turns slow, the waiting messages go back in one request, and claims stay small", async () => {
   const { producer, seal, consumer, requests } = await setUp();
   for (const body of "abcde") producer.send(body);
   await seal();
@@ -44,8 +42,7 @@ test("when a handler turns slow, the waiting messages go back in one request, an
   assert.deepEqual(requests.claims.slice(0, 5).map((claim) => claim.max_messages), [1, 11, 1, 1, 1]);
 });
 
-test("messages behind a slow handler of their key stay claimed, and other keys continue", async (t) => {
-  const advance = freezeClock(t);
+test("messages behind a slow handler of their key stay claimed, and other keys continue", async () => {
   const { producer, seal, consumer, requests } = await setUp({ ordering: "key" });
   await Promise.all(["k1", "k2", "k3"].map((body) => producer.send(body, { key: "k" })));
   const done: string[] = [];
@@ -62,8 +59,7 @@ test("messages behind a slow handler of their key stay claimed, and other keys c
   assert.deepEqual([done, requests.release], [["other", "k1", "k2", "k3"], []]);
 });
 
-test("a key that turns slow does not keep the only slot for its whole claim", async (t) => {
-  const advance = freezeClock(t);
+test("a key that turns slow does not keep the only slot for its whole claim", async () => {
   const { producer, seal, consumer, requests } = await setUp({ ordering: "key" });
   for (const body of "abcde") producer.send(body, { key: "k" });
   await seal();
@@ -77,8 +73,7 @@ test("a key that turns slow does not keep the only slot for its whole claim", as
 });
 
 test("acks and extensions complete between handlers that block the event loop", async (t) => {
-  const advance = freezeClock(t);
-  holdTimers(t, 1);
+  holdTimers(1);
   const { producer, seal, consumer } = await setUp();
   for (const body of "abc") producer.send(body);
   await seal();
@@ -93,9 +88,8 @@ test("acks and extensions complete between handlers that block the event loop", 
   assert.deepEqual(seen.slice(1), [["ack", "extend"], ["ack", "extend"]]);
 });
 
-test("where waiting costs money, a batch takes one request, and a stop interrupts the pause", async (t) => {
-  freezeClock(t);
-  const timers = holdTimers(t, 0.25);
+test("where waiting costs money, a batch takes one request, and a stop interrupts the pause", async () => {
+  const timers = holdTimers(0.25);
   const batches = [8, 20, 100, 100, 0, 0];
   const fetch: typeof globalThis.fetch = async (url, init) => {
     if (!`${url}`.endsWith("/claims")) return globalThis.fetch(url, init);

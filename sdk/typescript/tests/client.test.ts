@@ -9,7 +9,7 @@ import { inspect, promisify } from "node:util";
 import { AuthError, CertificateError, Client, ConflictError, DeadLetter, InvalidArgumentError, NotFoundError } from "spillway-mq";
 import { type Consumer, Producer, read, SpillwayError, ThrottledError, UnavailableError, WrongDeploymentError } from "spillway-mq";
 import { lambdaHandler, PriorityConsumer, sigV4 } from "spillway-mq";
-import { certificate, collect, endpoint, type Intercept, lengthenTimeouts, proxy, setUp, token, until } from "./support.js";
+import { certificate, collect, endpoint, type Intercept, proxy, setUp, token, until } from "./support.js";
 
 const names = async (items: AsyncIterable<{ name: string }>): Promise<string[]> => (await collect(items)).map(({ name }) => name);
 
@@ -194,7 +194,6 @@ const truncate: Intercept = (_request, response) =>
 const withoutStore = JSON.stringify({ results: [{ error: { code: "unavailable", message: "no store", retryable: true } }] });
 
 test("a client stays with one address until that is away", async (t) => {
-  lengthenTimeouts(t);
   const outages: Intercept[] = [disconnect, (_, response) => response.writeHead(503).end(), (_, response) => response.end(withoutStore)];
   for (const outage of outages) {
     const { topic, bodies } = await setUp();
@@ -213,7 +212,6 @@ test("a client stays with one address until that is away", async (t) => {
 });
 
 test("a failed upload or download moves to the next address", async (t) => {
-  lengthenTimeouts(t);
   const outages: [method: string, path: string, outage: Intercept][] = [
     ["PUT", "/v1/objects/", disconnect],
     ["GET", "/v1/objects/", disconnect],
@@ -240,7 +238,6 @@ test("a failed upload or download moves to the next address", async (t) => {
 });
 
 test("addresses of different deployments are refused", async (t) => {
-  lengthenTimeouts(t);
   const { topic, bodies } = await setUp();
   let isAway = false;
   const other = await proxy(t, (request, response, forward) =>
@@ -263,7 +260,6 @@ test("a comma in a path does not separate addresses", async (t) => {
 });
 
 test("no request is sent before an address has reported its deployment", async (t) => {
-  lengthenTimeouts(t);
   const paths: unknown[] = [];
   const away = await proxy(t, (request, response) => (paths.push(request.url), response.writeHead(503).end()));
   const client = new Client([away, away], { retry_for: 0 });
@@ -272,7 +268,6 @@ test("no request is sent before an address has reported its deployment", async (
 });
 
 test("a server that does not report its deployment is accepted with one warning", async (t) => {
-  lengthenTimeouts(t);
   const { topic } = await setUp();
   const unnamed = await proxy(t, (_request, _response, forward) => forward(({ headers }) => delete headers["spillway-deployment"]));
   const warnings: string[] = [];

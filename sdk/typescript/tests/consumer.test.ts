@@ -5,7 +5,8 @@ import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { ClaimLostError, Client, Consumer, DeadLetter, HandlerTimeoutError, Producer, Retry, SKIP } from "spillway-mq";
 import type { FailedAttempt, Message, Middleware } from "spillway-mq";
-import { freezeClock, proxy, setUp, token, until } from "./support.js";
+import { advance, holdTimers } from "./clock.js";
+import { proxy, setUp, token, until } from "./support.js";
 
 class PaymentError extends Error {}
 
@@ -113,8 +114,7 @@ test("every middleware sees a timeout as a failure", async () => {
   assert.deepEqual([seen, requests.release.length], [["handler_timeout", "handler_timeout"], 1]);
 });
 
-test("a timeout aborts the signal and fails the attempt, even if the handler then returns", async (t) => {
-  freezeClock(t);
+test("a timeout aborts the signal and fails the attempt, even if the handler then returns", async () => {
   const { producer, seal, consumer, requests, warnings } = await setUp({ ordering: "key" });
   for (const body of "ab") producer.send(body, { key: "k" });
   await seal();
@@ -135,20 +135,24 @@ test("a timeout aborts the signal and fails the attempt, even if the handler the
 });
 
 test("a lost claim aborts the signal, and its key waits for the handler", async () => {
-  const { client, topic, producer, seal, consumer, requests } = await setUp({ ordering: "key", visibility_timeout: 1 });
+  const { client, topic, producer, seal, consumer, requests } = await setUp({ ordering: "key" });
   producer.send("a", { key: "k" });
   await seal();
+  holdTimers(5); // the grace period of the cancelled handler
   const events: string[] = [];
-  // A second receipt is extended once the message has been claimed again.
-  const isClaimedAgain = (): boolean => new Set(requests.extend.flatMap((request) => request.receipts)).size > 1;
+  const isClaimedAgain = (): boolean => worker.health().active + worker.health().waiting > 1;
   const handler = async ({ signal }: Message): Promise<void> => {
     if (events.push("start") > 1) return;
+    advance(201);
     await until(() => requests.extend.length > 0);
     await client.call("POST", `/v1/topics/${topic}/subscriptions/s/release`, { receipts: requests.extend[0].receipts, delay: 0, count_delivery: false });
-    await until(() => events.length > 1 || (signal.aborted && isClaimedAgain()));
+    await until(() => events.length > 1 || isClaimedAgain());
+    advance(201); // the next extension finds the first claim lost
+    await until(() => events.length > 1 || signal.aborted);
     events.push(signal.reason instanceof ClaimLostError ? "lost" : "other");
   };
-  await consumer({ handler, concurrency: 2 }).run();
+  const worker: Consumer = consumer({ handler, concurrency: 2 });
+  await worker.run();
   assert.deepEqual(events.slice(0, 3), ["start", "lost", "start"]);
 });
 
@@ -230,8 +234,7 @@ test("a middleware that returns SKIP acknowledges the message without the handle
   assert.deepEqual([handled, requests.release], [["b"], []]);
 });
 
-test("acks are piggybacked on the next claim, and are sent again if it fails", async (t) => {
-  freezeClock(t);
+test("acks are piggybacked on the next claim, and are sent again if it fails", async () => {
   const { producer, seal, consumer, requests, faults } = await setUp();
   for (let i = 0; i < 30; i++) producer.send("a");
   await seal();
@@ -241,8 +244,7 @@ test("acks are piggybacked on the next claim, and are sent again if it fails", a
   assert.deepEqual(requests.ack, [{ receipts: requests.claims[2].ack }]);
 });
 
-test("an ack does not wait for a slow handler", async (t) => {
-  const advance = freezeClock(t);
+test("an ack does not wait for a slow handler", async () => {
   const { producer, seal, consumer, requests } = await setUp();
   for (const body of ["warm-up", "fast", "slow"]) producer.send(body);
   await seal();

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { Client, Producer } from "spillway-mq";
+import { advance } from "./clock.js";
 import { endpoint, setUp, token } from "./support.js";
 
 /** Makes the random generator repeat one byte, as if each copy had the same state, and returns a function that changes the byte. */
@@ -16,10 +17,10 @@ function fixGenerator(t: TestContext): (byte: number) => void {
 async function restoreCopies(t: TestContext, count: number) {
   const context = await setUp();
   const setByte = fixGenerator(t);
-  const clocks = [t.mock.method(Date, "now", () => 0), t.mock.method(performance, "now", () => 0)];
+  const date = t.mock.method(Date, "now", () => 0);
   const copies = Array.from({ length: count }, () => new Producer(context.client, context.topic));
   for (const copy of copies) await copy.send("before");
-  for (const clock of clocks) clock.mock.restore();
+  date.mock.restore();
   assert.deepEqual(await context.bodies(), ["before"]);
   return { ...context, copies, setByte };
 }
@@ -34,7 +35,10 @@ test("a producer draws its ID at its first send", async (t) => {
 test("copies that had sent before the snapshot store their own messages, even with the same random bytes", async (t) => {
   const { copies, bodies } = await restoreCopies(t, 3);
   const ids = new Set();
-  for (const [i, copy] of copies.entries()) ids.add((await copy.send(`${i}`)).id);
+  for (const [i, copy] of copies.entries()) {
+    advance(0.001); // only the time tells the copies apart
+    ids.add((await copy.send(`${i}`)).id);
+  }
   assert.deepEqual([await bodies(), ids.size], [["before", "0", "1", "2"], 3]);
 });
 
@@ -91,10 +95,12 @@ test("a refusal under a new ID fails the message", async () => {
 
 test("a producer takes a new ID before its sequence exceeds the exact integers", async (t) => {
   fixGenerator(t)(255); // each step is almost 2^40
+  // A new Response for each of the many sends would take seconds.
+  const response = { ok: true, status: 200, headers: new Headers(), text: async () => '{"results": [{"id": "a"}]}' } as Response;
   const producers: { id: string; sequence: number }[] = [];
   const fetch = async (_url: string, init: RequestInit): Promise<Response> => {
     producers.push(JSON.parse(init.body as string).producer);
-    return Response.json({ results: [{ id: "a" }] });
+    return response;
   };
   const producer = new Producer(new Client(endpoint, { token, fetch }), "t");
   for (let i = 0; i < 8300; i++) await producer.send("a");

@@ -5,16 +5,17 @@ import { readdir, readFile, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
-import { setTimeout } from "node:timers/promises";
 import { gzipSync } from "node:zlib";
 import { type Client, Consumer, type Message } from "spillway-mq";
 import { makeMessage, runHandler } from "spillway-mq/testing";
-import { collect, freezeClock, holdTimers, type Intercept, setUp, until } from "./support.js";
+import { advance, fromNow, heldTimer, holdTimers } from "./clock.js";
+import { collect, fireTimer, type Intercept, setUp, until } from "./support.js";
 import { editResponse, link, MIB, onePiece, s3Error, silence, tempFolder, threeParts, web } from "./transfer-support.js";
 
 /** The other extensions announce the stop. */
 const isRenewal = (extension: object): boolean => !("count_delivery" in extension);
 
+const GATHER_SECONDS = 0.05;
 const WHOLE = `GET 0-${onePiece.length - 1}`;
 const RANGES = [`GET 0-${8 * MIB - 1}`, `GET ${16 * MIB}-${16 * MIB}`, `GET ${8 * MIB}-${16 * MIB - 1}`];
 
@@ -43,13 +44,20 @@ const breakAfter = (length: number, isReceived: () => boolean): Intercept => (_r
     response.destroy();
   });
 
-const pauseEarly: Intercept = (_request, response, forward) =>
+const pauseEarly = (pause: () => Promise<void>): Intercept => (_request, response, forward) =>
   forward(async (upstream) => {
     const body = await buffer(upstream);
     response.writeHead(206, upstream.headers).write(body.subarray(0, 100));
-    await setTimeout(150); // longer than a download gathers bytes
+    await pause();
     response.end(body.subarray(100));
   });
+
+/** Waits until a download has begun to gather bytes, and makes it pass them on. */
+async function endGathering(): Promise<void> {
+  holdTimers(GATHER_SECONDS);
+  await fireTimer(GATHER_SECONDS);
+  holdTimers(Infinity);
+}
 
 for (const [name, readBody] of Object.entries(readers)) {
   test(`${name}: the ranges of a large body are requested at once, and share one renewal of their URL`, async (t) => {
@@ -65,9 +73,16 @@ for (const [name, readBody] of Object.entries(readers)) {
   });
 
   test(`${name}: a few bytes keep their place before the large chunks that follow a pause`, async (t) => {
-    const { client, transfers } = await link(t, () => pauseEarly);
+    // A stream gathers nothing, so its reader sees the first bytes.
+    const chunks: Uint8Array[] = [];
+    const readChunks = async (message: Message): Promise<Uint8Array> => {
+      for await (const chunk of message.stream()) chunks.push(chunk);
+      return Buffer.concat(chunks);
+    };
+    const isStream = name === "stream";
+    const { client, transfers } = await link(t, () => pauseEarly(isStream ? () => until(() => chunks.length > 0) : endGathering));
     const sent = threeParts.subarray(0, 3 * MIB);
-    assert.ok(sent.equals(await handle(client, sent, readBody)));
+    assert.ok(sent.equals(await handle(client, sent, isStream ? readChunks : readBody)));
     assert.deepEqual(transfers, [`GET 0-${sent.length - 1}`]);
   });
 
@@ -100,7 +115,6 @@ test("a damaged stream fails before its last bytes", async (t) => {
 });
 
 test("the retry period restarts with each byte", async (t) => {
-  const advance = freezeClock(t);
   const chunks: Uint8Array[] = [];
   const { client, transfers } = await link(t, (n) => n <= 3 && breakAfter(1, () => chunks.length === n && (advance(61), true)));
   await handle(client, onePiece, async (message) => {
@@ -111,16 +125,14 @@ test("the retry period restarts with each byte", async (t) => {
 });
 
 test("the stall timeout ends a silent attempt, and does not run while the reader pauses", async (t) => {
-  const timers = holdTimers(t, 100);
-  const stallTimers = () => timers().filter(({ seconds }) => seconds === 123);
   const { client, transfers } = await link(t, (n) => n === 1 && silence, { stall_timeout: 123 });
   await handle(client, onePiece, async (message) => {
     const reader = message.stream().getReader();
     const first = reader.read();
     await until(() => transfers.length === 1);
-    stallTimers()[0].fire();
+    heldTimer(123)!.fire();
     await first;
-    assert.deepEqual([transfers, stallTimers()], [[WHOLE, WHOLE], []]);
+    assert.deepEqual([transfers, heldTimer(123)], [[WHOLE, WHOLE], undefined]);
     await reader.cancel();
   });
 });
@@ -152,7 +164,7 @@ test("a response with another range is not accepted", async (t) => {
 
 test("a URL is renewed before its use if it is about to expire", async (t) => {
   for (const [secondsLeft, use, renewals] of [[-1, "bytes", 1], [200, "bytes", 0], [200, "url", 1], [400, "url", 0]] as const) {
-    const expires_at = new Date(Date.now() + 1000 * secondsLeft).toISOString();
+    const expires_at = fromNow(secondsLeft).toISOString();
     const age = editResponse((body) => JSON.stringify(JSON.parse(`${body}`), (name, value) => (name === "reference" ? { ...value, expires_at } : value)));
     const { client, calls } = await link(t, undefined, { api: (call) => !call.receipts && age });
     await handle<unknown>(client, onePiece, (message) => message[use]());

@@ -7,56 +7,58 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate } from "node:timers/promises";
 import { Client, type Consumer, type Message, PriorityConsumer } from "spillway-mq";
-import { holdTimers, proxy, setUp, token, until } from "./support.js";
-
-const LIMIT = { timeout: 60_000 };
+import { advance, holdTimers } from "./clock.js";
+import { fireTimer, proxy, setUp, token, until, watchRequests } from "./support.js";
 
 async function setUpQueue(max_deliveries: number) {
-  const fixture = await setUp({ max_deliveries, dead_letter_topic: (await setUp()).topic });
+  const { fetch, open } = watchRequests();
+  const fixture = await setUp({ max_deliveries, dead_letter_topic: (await setUp()).topic }, { fetch });
   const { client, topic, requests } = fixture;
   const post = (action: string, body: Record<string, unknown>): Promise<any> => client.call("POST", `/v1/topics/${topic}/subscriptions/s/${action}`, body);
   const counts = (): boolean[] => requests.extend.flatMap((request) => request.count_delivery ?? []);
-  return { ...fixture, post, counts };
+  return { ...fixture, open, post, counts };
 }
 
-test("a job that ignores drain_timeout keeps its attempt", LIMIT, async () => {
-  const { producer, consumer, requests, post } = await setUpQueue(1);
+test("a job that ignores drain_timeout keeps its attempt", async () => {
+  const { producer, consumer, requests, open, expire, post } = await setUpQueue(1);
   await producer.send("a");
   const worker: Consumer = consumer({ handler: () => new Promise(() => worker.stop()), drain_timeout: 0 });
-  await worker.run();
-  await post("extend", { receipts: requests.extend[0].receipts, visibility_timeout: 1 });
+  const running = worker.run();
+  await until(() => requests.extend.length > 0 && open.length === 0);
+  await fireTimer(1); // the time that a cancelled handler has to return
+  await running;
+  await expire(...requests.extend[0].receipts);
   const { messages } = await post("claims", { wait: 20 });
   assert.deepEqual(messages.map(({ attempt }: Message) => attempt), [1]);
 });
 
-test("by default, a stop waits for handlers and their acks without a deadline", LIMIT, async (t) => {
+test("by default, a stop waits for handlers and their acks without a deadline", async (t) => {
   const { client, topic, producer, consumer } = await setUp();
   await producer.send("a");
-  const timers = holdTimers(t, 3);
-  let isAway = true;
-  const url = await proxy(t, (request, response, forward) => (isAway && request.url?.endsWith("/ack") ? response.destroy() : forward()));
+  const timers = holdTimers(10);
+  let [isAway, refusals] = [true, 0];
+  const url = await proxy(t, (request, response, forward) => (isAway && request.url?.endsWith("/ack") ? (refusals++, response.destroy()) : forward()));
   const handler = async (): Promise<void> => {
     worker.stop();
-    await sleep(10);
-    assert.ok(!timers().some(({ seconds }) => seconds === 30));
+    await setImmediate();
+    assert.deepEqual(timers(), []);
   };
   const worker: Consumer = consumer({ handler }, new Client(url, { token }));
   const running = worker.run();
-  const deadlines = () => timers().filter(({ seconds }) => seconds === 3 || seconds === 10);
-  await until(() => deadlines().length === 2);
-  await sleep(100); // the ack has been sent
-  for (const { fire } of deadlines()) fire();
-  await sleep(100);
+  await until(() => refusals > 0);
+  for (const deadline of [10, 3]) await fireTimer(deadline);
+  const before = refusals;
+  await until(() => refusals > before + 1 || worker.health().state === "stopped");
   isAway = false;
   await running;
   const { status } = await client.getSubscription(topic, "s");
   assert.deepEqual([status.ready, status.in_flight, status.delayed], [0, 0, 0]);
 });
 
-test("a last attempt is excused while it waits to run alone", LIMIT, async () => {
-  const { producer, seal, consumer, post, counts } = await setUpQueue(2);
+test("a last attempt is excused while it waits to run alone", async () => {
+  const { producer, seal, consumer, expire, post, counts } = await setUpQueue(2);
   await producer.send("crashed");
   const { messages } = await post("claims", {});
   await producer.send("long");
@@ -64,28 +66,33 @@ test("a last attempt is excused while it waits to run alone", LIMIT, async () =>
   let atStart: boolean[] = [];
   const handler = async ({ attempt }: Message): Promise<void> => {
     if (attempt === 2) return void (atStart = counts());
-    await post("extend", { receipts: [messages[0].receipt], visibility_timeout: 1 });
+    await expire(messages[0].receipt);
     await until(() => counts().length > 0);
   };
   await consumer({ handler, concurrency: 2 }).run();
   assert.deepEqual(atStart, [false, true]);
 });
 
-test("a pool claims last attempts only for free slots", LIMIT, async () => {
-  const { client, topic, producer, seal, requests } = await setUpQueue(1);
+test("a pool claims last attempts only for free slots", async () => {
+  const { client, topic, producer, seal, requests, open } = await setUpQueue(1);
   for (const body of "abcdef") producer.send(body);
   await seal();
   const ready: number[] = [];
+  let claims = 0;
   const handler = async (): Promise<void> => {
-    await sleep(150); // long enough for a poll without a slot
+    claims = requests.claims.length;
+    await setImmediate();
+    // A poll without a slot has been sent by now. While a message is ready, the server responds at once.
+    if (ready.length < 5) await until(() => open.length === 0);
     ready.push((await client.getSubscription(topic, "s")).status.ready);
+    advance(0.15); // the pool then claims ahead, and no longer trusts a partial claim
   };
-  await new PriorityConsumer(client, [{ topic, subscription: "s" }], { handler, concurrency: 1, wait: 0.5 }).run();
+  await new PriorityConsumer(client, [{ topic, subscription: "s" }], { handler, concurrency: 1, wait: 0.1 }).run();
   assert.deepEqual(ready, [5, 4, 3, 2, 1, 0]);
-  assert.ok(requests.claims.length <= 15, `${requests.claims.length} claims`);
+  assert.ok(claims <= 6 + 5, `${claims} claims`); // one for each job, and at most one without a slot during each but the last
 });
 
-test("a worker removes only the temporary bodies of dead workers", LIMIT, async (t) => {
+test("a worker removes only the temporary bodies of dead workers", async (t) => {
   const { topic, producer } = await setUp();
   for (const body of "abc") await producer.send(body);
   const TMPDIR = await mkdtemp(join(tmpdir(), "s"));

@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ClaimLostError, Client, type JobReference, type Message, NotFoundError, read, Result, type SubscriptionConfig } from "spillway-mq";
-import { collect, endpoint, proxy, setUp, token, until } from "./support.js";
+import { advance } from "./clock.js";
+import { collect, endpoint, proxy, setUp, token, until, VISIBILITY } from "./support.js";
 
-const LIMIT = { timeout: 120_000 };
 const MIB = 1 << 20;
 
 /** Sends jobs of some sizes to a subscription with a result topic. */
@@ -24,13 +24,26 @@ async function setUpJobs(sizes: number[], config: SubscriptionConfig = {}) {
   return { ...fixture, claim, resultSizes };
 }
 
-/** Returns a client with a short `retry_for`, whose first requests that contain the marker fail. */
-function failing(marker: string, failures: number): Client {
-  const sign = (_method: string, _url: string, body = ""): Record<string, string> => ({ "X-Fault": body.includes(marker) && failures-- > 0 ? "entry" : "" });
+/** Returns a client with a short `retry_for`, whose first requests that contain the marker fail, each after `beforeFailure`. */
+function failing(marker: string, failures: number, beforeFailure?: (extensions: () => number) => unknown): Client {
+  let extensions = 0;
+  const sign = async (_method: string, url: string, body = ""): Promise<Record<string, string>> => {
+    if (url.endsWith("/extend") && !body.includes(marker)) extensions++;
+    if (!body.includes(marker) || failures-- <= 0) return {};
+    await beforeFailure?.(() => extensions);
+    return { "X-Fault": "entry" };
+  };
   return new Client(endpoint, { token, sign, retry_for: 0.01, on_warning: () => {} });
 }
 
-test("a container needs only its reference", LIMIT, async (t) => {
+/** Lets almost half of a visibility timeout pass, and waits until the consumer extends its claim. */
+async function passHalfClaim(extensions: () => number): Promise<void> {
+  const before = extensions();
+  advance(VISIBILITY / 2 - 1);
+  await until(() => extensions() > before);
+}
+
+test("a container needs only its reference", async (t) => {
   const sizes = [5, 900_000, 2 * MIB];
   const { client, topic, claim, resultSizes } = await setUpJobs(sizes);
   const jobs = [await claim(), await claim(), await claim()];
@@ -55,7 +68,7 @@ test("a container needs only its reference", LIMIT, async (t) => {
   await assert.rejects(container.readJob(jobs[0]), ClaimLostError);
 });
 
-test("a late result is an error, and a repeat is not", LIMIT, async () => {
+test("a late result is an error, and a repeat is not", async () => {
   const { client, claim } = await setUpJobs([1]);
   const job = await claim();
   await client.ackJob(job, new Result("first"));
@@ -64,26 +77,26 @@ test("a late result is an error, and a repeat is not", LIMIT, async () => {
 });
 
 for (const [marker, size] of [['"results"', 1], ['"upload"', 2 * MIB]] as const) {
-  test(`ackJob outlasts retry_for with a result of ${size} bytes`, LIMIT, async () => {
+  test(`ackJob outlasts retry_for with a result of ${size} bytes`, async () => {
     const { claim, resultSizes } = await setUpJobs([1]);
     await failing(marker, 3).ackJob(await claim(), new Result(new Uint8Array(size)));
     assert.deepEqual(await resultSizes(), [size]);
   });
 
-  test(`a result of ${size} bytes is retried while its claim lasts`, LIMIT, async () => {
-    const { consumer, seal, resultSizes } = await setUpJobs([1], { visibility_timeout: 2 });
+  test(`a result of ${size} bytes is retried while its claim lasts`, async () => {
+    const { consumer, seal, resultSizes } = await setUpJobs([1]);
     await seal();
     const attempts: number[] = [];
     const handler = ({ attempt }: Message): Result => {
       attempts.push(attempt);
       return new Result(new Uint8Array(size));
     };
-    await consumer({ handler }, failing(marker, 8)).run(); // their backoff exceeds the visibility timeout
+    await consumer({ handler }, failing(marker, 3, passHalfClaim)).run();
     assert.deepEqual([attempts, await resultSizes()], [[1], [size]]);
   });
 }
 
-test("a running job finishes although the next claim fails", LIMIT, async () => {
+test("a running job finishes although the next claim fails", async () => {
   const { client, topic, consumer, resultSizes } = await setUpJobs([1]);
   const handler = async (): Promise<Result> => {
     await client.renameTopic(topic, `${topic}.moved`);

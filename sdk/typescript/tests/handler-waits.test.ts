@@ -5,15 +5,13 @@ import { JobCancelledError, type Message, type SpillwayError } from "spillway-mq
 import { cancelJob, makeMessage, runHandler } from "spillway-mq/testing";
 import { setUp } from "./support.js";
 
-const LIMIT = { timeout: 60_000 };
-
 async function setUpChild() {
   const fixture = await setUp();
   const queue = await fixture.client.jobQueue(crypto.randomUUID());
   return { ...fixture, queue, child: await queue.submit("child") };
 }
 
-test("every wait ends when its handler's job is cancelled, and does not say that the awaited job was", LIMIT, async () => {
+test("every wait ends when its handler's job is cancelled, and does not say that the awaited job was", async () => {
   const { client, queue, child } = await setUpChild();
   const errors: SpillwayError[] = [];
   const handler = async (message: Message): Promise<void> => {
@@ -33,7 +31,7 @@ test("every wait ends when its handler's job is cancelled, and does not say that
   assert.deepEqual(seen, Array.from({ length: 5 }, () => ["handler_cancelled", false, true]));
 });
 
-test("a timeout ends the wait of its own handler, but no other wait for that job", LIMIT, async () => {
+test("a timeout ends the wait of its own handler, but no other wait for that job", async () => {
   const { producer, consumer, queue, child } = await setUpChild();
   await producer.send("parent");
   const outside = child.result();
@@ -51,7 +49,7 @@ test("a timeout ends the wait of its own handler, but no other wait for that job
   await running;
 });
 
-test("a wait that begins after its handler has ended is not cancelled", LIMIT, async () => {
+test("a wait that begins after its handler has ended is not cancelled", async () => {
   const { child } = await setUpChild();
   const ended = Promise.withResolvers<void>();
   let later: Promise<{ state: string }> | undefined;

@@ -3,10 +3,10 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
 import { AuthError, ClaimLostError, Client, HandlerTimeoutError, type Message, NotFoundError } from "spillway-mq";
-import { endpoint, freezeClock, holdTimers, proxy, setUp, token, until } from "./support.js";
+import { advance, holdTimers } from "./clock.js";
+import { endpoint, proxy, setUp, token, until } from "./support.js";
 
-test("a running consumer retries whatever is not Spillway's response", async (t) => {
-  freezeClock(t);
+test("a running consumer retries whatever is not Spillway's response", async () => {
   const faults = [
     ...[200, 404, 408].map((status) => () => new Response("<h1>Back soon</h1>", { status })),
     ...["", "null", '{"messages": ['].map((body) => () => new Response(body)),
@@ -81,8 +81,7 @@ test("a permanent error of Spillway ends run, which can then be called again", a
 });
 
 for (const ordering of ["none", "key"] as const) {
-  test(`with ordering ${ordering}, a hung handler stalls the consumer, which releases only the waiting messages`, async (t) => {
-    const advance = freezeClock(t);
+  test(`with ordering ${ordering}, a hung handler stalls the consumer, which releases only the waiting messages`, async () => {
     const { producer, seal, consumer, requests } = await setUp({ ordering });
     for (const body of "abcd") producer.send(body, { key: "k" });
     await seal();
@@ -107,8 +106,7 @@ for (const ordering of ["none", "key"] as const) {
 }
 
 test("an unanswered extension is retried within the claim, and an expired claim cancels its handler", async (t) => {
-  const advance = freezeClock(t);
-  const timers = holdTimers(t, 1);
+  const timers = holdTimers(1);
   const { producer, consumer } = await setUp({ visibility_timeout: 30 });
   await producer.send("a");
   const url = await proxy(t, (request, _response, forward) => request.url?.endsWith("/extend") || forward());

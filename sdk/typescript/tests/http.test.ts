@@ -5,13 +5,13 @@ import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { inspect } from "node:util";
 import { Client, Producer } from "spillway-mq";
-import { endpoint, freezeClock, holdTimers, proxy, setUp, until } from "./support.js";
+import { advance, holdTimers } from "./clock.js";
+import { endpoint, proxy, setUp, until } from "./support.js";
 
 const hidesSecret = (value: unknown): boolean => !inspect(value, { depth: 9 }).includes("secret");
 
 test("an attempt ends with retry_for, plus the time for a long poll or a large body", async (t) => {
-  const advance = freezeClock(t);
-  const timers = holdTimers(t, 1);
+  const timers = holdTimers(1);
   const url = await proxy(t, () => {});
   for (const { options = { retry_for: 2 }, path = "/", body = {}, want } of [
     { want: 2 },
@@ -32,8 +32,7 @@ test("an attempt ends with retry_for, plus the time for a long poll or a large b
 });
 
 test("a response that arrives while the event loop is blocked is no timeout", async (t) => {
-  const advance = freezeClock(t);
-  const timers = holdTimers(t, 1);
+  const timers = holdTimers(1);
   const url = await proxy(t, (_request, response) => {
     response.end("{}");
     advance(10);

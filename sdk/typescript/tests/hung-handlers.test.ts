@@ -2,19 +2,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Message, SubscriptionConfig } from "spillway-mq";
-import { freezeClock, setUp, until } from "./support.js";
-
-const LIMIT = { timeout: 60_000 };
+import { advance } from "./clock.js";
+import { setUp, until, watchRequests } from "./support.js";
 
 /** Runs a consumer whose handler hangs on the first delivery of the message "hang". `operate` acts on that message's claim. */
 async function setUpHung(config: SubscriptionConfig) {
-  const receipts: string[] = [];
-  const recording = async (url: string, init: RequestInit): Promise<Response> => {
-    const response = await fetch(url, init);
-    if (url.endsWith("/claims")) receipts.push(...((await response.clone().json()) as any).messages.map(({ receipt }: any) => receipt));
-    return response;
-  };
-  const fixture = await setUp(config, { fetch: recording });
+  const { fetch, receipts } = watchRequests();
+  const fixture = await setUp(config, { fetch });
   const started: string[] = [];
   const hang = Promise.withResolvers<void>();
   const handler = async (message: Message): Promise<void> => {
@@ -30,7 +24,7 @@ async function setUpHung(config: SubscriptionConfig) {
   return { ...fixture, worker, receipts, started, operate, end };
 }
 
-test("once a hung message is removed, its key moves on in the other slots", LIMIT, async () => {
+test("once a hung message is removed, its key moves on in the other slots", async () => {
   const { producer, worker, started, operate, end } = await setUpHung({ ordering: "key" });
   for (const body of ["second", "third"]) await producer.send(body, { key: "k" });
   await operate("ack");
@@ -39,7 +33,7 @@ test("once a hung message is removed, its key moves on in the other slots", LIMI
   await end();
 });
 
-test("an earlier message that is delivered again waits for the running one of its key", LIMIT, async () => {
+test("an earlier message that is delivered again waits for the running one of its key", async () => {
   const { client, topic, producer, consumer } = await setUp({ ordering: "key" });
   const ids = await Promise.all(Array.from({ length: 2 }, (_, i) => producer.send(`${i}`, { key: "k" })));
   const events: string[] = [];
@@ -63,8 +57,7 @@ test("an earlier message that is delivered again waits for the running one of it
 });
 
 for (const ordering of ["none", "key"] as const) {
-  test(`with ordering ${ordering}, a hung message that is delivered again is given back, and does not start`, LIMIT, async (t) => {
-    const advance = freezeClock(t);
+  test(`with ordering ${ordering}, a hung message that is delivered again is given back, and does not start`, async () => {
     const { receipts, requests, warnings, started, operate, end } = await setUpHung({ ordering });
     await operate("release", { delay: 0, count_delivery: false });
     await until(() => receipts.length > 1);

@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { type ConsumerOptions, type Message, PriorityConsumer, type SubscriptionConfig } from "spillway-mq";
-import { holdTimers, setUp, until } from "./support.js";
+import { advance, holdTimers } from "./clock.js";
+import { fireTimer, setUp, until } from "./support.js";
 
-const LIMIT = { timeout: 60_000 };
 const UNRELATED_LIMIT = 60;
 
 /** Creates a subscription that allows two deliveries. */
@@ -17,7 +17,7 @@ async function setUpQueue(config: SubscriptionConfig = {}) {
   const claimElsewhere = async (body: string): Promise<() => Promise<unknown>> => {
     await producer.send(body);
     const { messages } = await post("claims", { max_messages: 1, wait: 20 });
-    return () => post("extend", { receipts: [messages[0].receipt], visibility_timeout: 1 });
+    return () => fixture.expire(messages[0].receipt);
   };
   const inFlight = async (): Promise<number> => (await client.getSubscription(topic, "s")).status.in_flight;
   return { ...fixture, post, claimElsewhere, inFlight };
@@ -54,7 +54,7 @@ function gatedHandler(t: TestContext) {
   return { options, starts, attempts, started, finish, run };
 }
 
-test("a marked message waits for running handlers and their acks, and nothing is claimed until it ends", LIMIT, async (t) => {
+test("a marked message waits for running handlers and their acks, and nothing is claimed until it ends", async (t) => {
   const { producer, consumer, claimElsewhere, inFlight, requests } = await setUpQueue({ ordering: "key" });
   const { options, starts, attempts, started, finish, run } = gatedHandler(t);
   const crash = await claimElsewhere("suspect");
@@ -76,7 +76,7 @@ test("a marked message waits for running handlers and their acks, and nothing is
 });
 
 for (const ordering of ["none", "key"] as const) {
-  test(`a marked message runs before those that precede it in its claim, with ordering ${ordering}`, LIMIT, async (t) => {
+  test(`a marked message runs before those that precede it in its claim, with ordering ${ordering}`, async (t) => {
     const { producer, consumer, post, claimElsewhere, inFlight } = await setUpQueue({ ordering });
     const { options, starts, attempts, started, finish, run } = gatedHandler(t);
     await producer.send("other", { key: "k" });
@@ -94,7 +94,7 @@ for (const ordering of ["none", "key"] as const) {
   });
 }
 
-test("of several marked messages, the process holds one at a time", LIMIT, async (t) => {
+test("of several marked messages, the process holds one at a time", async (t) => {
   const queues = [await setUpQueue(), await setUpQueue()];
   const { options, starts, attempts, started, finish, run } = gatedHandler(t);
   const crashes = [await queues[0].claimElsewhere("a"), await queues[0].claimElsewhere("b"), await queues[1].claimElsewhere("c")];
@@ -111,7 +111,7 @@ test("of several marked messages, the process holds one at a time", LIMIT, async
 });
 
 for (const kind of ["the sources of a PriorityConsumer", "unrelated consumers"]) {
-  test(`a marked message runs alone among ${kind}`, LIMIT, async (t) => {
+  test(`a marked message runs alone among ${kind}`, async (t) => {
     const [own, other] = [await setUpQueue(), await setUpQueue()];
     const { options, starts, attempts, started, finish, run } = gatedHandler(t);
     const crash = await own.claimElsewhere("suspect");
@@ -133,7 +133,7 @@ for (const kind of ["the sources of a PriorityConsumer", "unrelated consumers"])
   });
 }
 
-test("last attempts that follow ordinary failures run concurrently", LIMIT, async (t) => {
+test("last attempts that follow ordinary failures run concurrently", async (t) => {
   const { producer, consumer, post } = await setUpQueue();
   const { options, starts, attempts, run } = gatedHandler(t);
   for (const body of "ab") producer.send(body);
@@ -145,7 +145,7 @@ test("last attempts that follow ordinary failures run concurrently", LIMIT, asyn
   assert.deepEqual(attempts, { a: 2, b: 2 });
 });
 
-test("a stop gives back a waiting message uncounted, and the other consumers continue", LIMIT, async (t) => {
+test("a stop gives back a waiting message uncounted, and the other consumers continue", async (t) => {
   const [own, other] = [await setUpQueue(), await setUpQueue()];
   const { options, starts, started, run } = gatedHandler(t);
   const crash = await own.claimElsewhere("suspect");
@@ -162,30 +162,37 @@ test("a stop gives back a waiting message uncounted, and the other consumers con
   assert.deepEqual([starts, messages[0].attempt, messages[0].run_alone], [["before", "after beside before"], 2, true]);
 });
 
-test("a hung handler does not hold up a marked message, nor a hung marked message the others", LIMIT, async (t) => {
-  const { producer, consumer, claimElsewhere } = await setUpQueue({ visibility_timeout: 2, backoff: [600] });
-  const { options, started, run } = gatedHandler(t);
+test("a hung handler does not hold up a marked message, nor a hung marked message the others", async (t) => {
+  const { producer, consumer, claimElsewhere, warnings } = await setUpQueue({ backoff: [600] });
+  const { options, starts, started, run } = gatedHandler(t);
   const crash = await claimElsewhere("suspect");
   await producer.send("hung");
+  const worker = run(consumer({ ...options, timeout: 0.01 }));
+  const outlastGrace = async (timeouts: number): Promise<void> => {
+    await until(() => warnings.length === timeouts);
+    advance(5);
+  };
+  await started("hung");
   await crash();
-  run(consumer({ ...options, timeout: 0.01 }));
+  await until(() => worker.health().waiting === 1);
+  await outlastGrace(1);
   await started("suspect");
   await producer.send("after");
+  await outlastGrace(2);
   await started("after");
+  assert.deepEqual(starts, ["hung", "suspect beside hung", "after beside hung beside suspect"]);
 });
 
-test("unrelated consumers are waited for, and paused, only up to a limit", LIMIT, async (t) => {
+test("unrelated consumers are waited for, and paused, only up to a limit", async (t) => {
   const [own, other] = [await setUpQueue(), await setUpQueue()];
-  const heldTimers = holdTimers(t, UNRELATED_LIMIT);
-  const limitTimer = () => heldTimers().find(({ seconds }) => seconds === UNRELATED_LIMIT);
-  const passLimit = (): Promise<void> => until(limitTimer).then(() => limitTimer()!.fire());
+  holdTimers(UNRELATED_LIMIT);
   const { options, starts, started, finish, run } = gatedHandler(t);
   const crashes = [await own.claimElsewhere("crowded"), await own.claimElsewhere("slow")];
   await other.producer.send("endless");
   for (const { consumer } of [own, other]) run(consumer(options));
   await started("endless");
   await crashes[0]();
-  await passLimit();
+  await fireTimer(UNRELATED_LIMIT);
   await started("crowded");
   assert.deepEqual(own.warnings.map(({ code }) => code), ["not_isolated"]);
   for (const body of ["endless", "crowded"]) finish(body);
@@ -193,7 +200,7 @@ test("unrelated consumers are waited for, and paused, only up to a limit", LIMIT
   await crashes[1]();
   await started("slow");
   await other.producer.send("after");
-  await passLimit();
+  await fireTimer(UNRELATED_LIMIT);
   await started("after");
   assert.deepEqual(starts, ["endless", "crowded beside endless", "slow", "after beside slow"]);
 });

@@ -4,15 +4,13 @@ import { randomBytes } from "node:crypto";
 import { test, type TestContext } from "node:test";
 import { Client, ConflictError, type ConsumerOptions, DeadLetter, handOff, JobCancelledError, JobFailedError, type JobQueueSettings } from "spillway-mq";
 import { type JobReference, JobUnknownError, type Message, Retry, WaitTimeoutError, WebhookHandler } from "spillway-mq";
-import { endpoint, setUp, token, until } from "./support.js";
-import { ASYNC, SECRET, serve, untilCancelled } from "./trigger-support.js";
-
-const LIMIT = { timeout: 120_000 };
+import { endpoint, setUp, token, until, VISIBILITY } from "./support.js";
+import { ASYNC, CALL_TIMEOUT, SECRET, serve, untilCancelled } from "./trigger-support.js";
 
 /** `work` runs a worker until the test ends, and `attach` a webhook. `problems` has what either would log. */
 async function setUpQueue(t: TestContext, settings?: JobQueueSettings) {
   const client = new Client(endpoint, { token });
-  const queue = await client.jobQueue(crypto.randomUUID(), settings);
+  const queue = await client.jobQueue(crypto.randomUUID(), { visibility_timeout: VISIBILITY, ...settings });
   const problems: unknown[] = [];
   const warn = (error: unknown): void => void problems.push(error);
   const work = (handler: ConsumerOptions["handler"], options?: Partial<ConsumerOptions>) => {
@@ -25,12 +23,12 @@ async function setUpQueue(t: TestContext, settings?: JobQueueSettings) {
   const attach = async (handler: ConsumerOptions["handler"], trigger = {}): Promise<void> => {
     const url = await serve(t, new WebhookHandler({ client, secret: SECRET, handler, warn }).listener);
     t.after(() => client.deleteTrigger(queue.name, queue.subscription));
-    await client.setTrigger(queue.name, queue.subscription, { webhook: { url, secret: SECRET }, ...trigger });
+    await client.setTrigger(queue.name, queue.subscription, { webhook: { url, secret: SECRET }, timeout: CALL_TIMEOUT, ...trigger });
   };
   return { client, queue, problems, work, attach };
 }
 
-test("a job is submitted, shows its progress, and has its handler's return value as its result", LIMIT, async (t) => {
+test("a job is submitted, shows its progress, and has its handler's return value as its result", async (t) => {
   const { queue, work, problems } = await setUpQueue(t);
   const job = await queue.submitJson({ video: 7 }, { key: "customer-7", dedup_id: "v7" });
   const again = await queue.submit("again", { key: "customer-7", dedup_id: "v7" });
@@ -52,7 +50,7 @@ test("a job is submitted, shows its progress, and has its handler's return value
   assert.deepEqual([await job.cancel(), (await queue.status()).succeeded, problems], [{ cancelled: false, state: "succeeded" }, 1, []]);
 });
 
-test("opening refuses what could drop or reorder jobs", LIMIT, async (t) => {
+test("opening refuses what could drop or reorder jobs", async (t) => {
   const { client, queue } = await setUpQueue(t, { max_in_flight_per_key: 2, dedup_window: 60 });
   await client.jobQueue(queue.name, { max_in_flight_per_key: 2 });
   await assert.rejects(client.jobQueue(queue.name, { ordering: "key" }), ConflictError);
@@ -64,7 +62,7 @@ test("opening refuses what could drop or reorder jobs", LIMIT, async (t) => {
   }
 });
 
-test("a failed job has its reason, and a retry leads to its result", LIMIT, async (t) => {
+test("a failed job has its reason, and a retry leads to its result", async (t) => {
   const { queue, work } = await setUpQueue(t);
   const [broken, unusable, plain] = await Promise.all(["broken", "unusable", "plain"].map((body) => queue.submit(body)));
   let isFixed = false;
@@ -84,7 +82,7 @@ test("a failed job has its reason, and a retry leads to its result", LIMIT, asyn
   assert.deepEqual(await broken.retry(), { retried: false, state: "succeeded" });
 });
 
-test("the next attempt resumes from the last progress", LIMIT, async (t) => {
+test("the next attempt resumes from the last progress", async (t) => {
   const { queue, work } = await setUpQueue(t);
   const job = await queue.submit("");
   work((message) => {
@@ -95,7 +93,7 @@ test("the next attempt resumes from the last progress", LIMIT, async (t) => {
   assert.deepEqual((await job.result())?.json(), { page: 100, title: "é" });
 });
 
-test("a job is cancelled while it is delayed, queued or running, and frees its key's place", LIMIT, async (t) => {
+test("a job is cancelled while it is delayed, queued or running, and frees its key's place", async (t) => {
   const { queue, work, problems } = await setUpQueue(t, { max_in_flight_per_key: 1 });
   const submit = (body: string, delay?: number) => queue.submit(body, { key: "k", delay });
   const [delayed, queued, running, last] = [await submit("delayed", 3600), await submit("queued"), await submit("running"), await submit("last")];
@@ -115,7 +113,7 @@ test("a job is cancelled while it is delayed, queued or running, and frees its k
   assert.deepEqual([started.map((message) => message.text()), (await queue.status()).cancelled, problems], [["running", "last"], 3, []]);
 });
 
-test("a large result has a URL, and is downloaded only if it is JSON or on request", LIMIT, async (t) => {
+test("a large result has a URL, and is downloaded only if it is JSON or on request", async (t) => {
   const { queue, work } = await setUpQueue(t);
   const content = randomBytes(2 << 20);
   const [job, json] = [await queue.submit(content), await queue.submit("")];
@@ -128,7 +126,7 @@ test("a large result has a URL, and is downloaded only if it is JSON or on reque
 });
 
 for (const [mode, trigger] of [["a synchronous", {}], ["an asynchronous", ASYNC]] as const) {
-  test(`the target of ${mode} trigger reports progress, learns of a cancel, and returns a result`, LIMIT, async (t) => {
+  test(`the target of ${mode} trigger reports progress, learns of a cancel, and returns a result`, async (t) => {
     const { queue, attach, problems } = await setUpQueue(t, { max_in_flight_per_key: 1 });
     const slow = await queue.submit("slow", { key: "k" });
     await attach(async (message) => {
@@ -143,7 +141,7 @@ for (const [mode, trigger] of [["a synchronous", {}], ["an asynchronous", ASYNC]
   });
 }
 
-test("a container reports progress by its reference, and cannot store the result of a cancelled job", LIMIT, async (t) => {
+test("a container reports progress by its reference, and cannot store the result of a cancelled job", async (t) => {
   const { client, queue, attach } = await setUpQueue(t);
   const references: Record<string, JobReference> = {};
   const [kept, dropped] = [await queue.submit("kept"), await queue.submit("dropped")];

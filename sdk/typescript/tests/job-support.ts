@@ -2,7 +2,8 @@
 import type { TestContext } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Client, Consumer, type ConsumerOptions, type Message } from "spillway-mq";
-import { freezeClock } from "./support.js";
+import { advance } from "./clock.js";
+import { VISIBILITY } from "./support.js";
 
 export const SERVER = ["results", "jobs", "cancel-poll"];
 export const LAMBDA = ["results", "jobs"];
@@ -28,8 +29,7 @@ export async function settle(): Promise<void> {
 }
 
 /** Serves the jobs `ids`, which are also their receipts, in the first claim. `log` has the later requests apart from claims. */
-export function fakeQueue(t: TestContext, features: string[], ids: string[], { visibility_timeout = 600, headers = {} } = {}) {
-  const moveClock = freezeClock(t);
+export function fakeQueue(t: TestContext, features: string[], ids: string[], { visibility_timeout = VISIBILITY, headers = {} } = {}) {
   t.mock.timers.enable({ apis: ["setTimeout", "setInterval"] });
   const log: [string, Fields][] = [];
   const cancelled = new Set<string>();
@@ -70,7 +70,7 @@ export function fakeQueue(t: TestContext, features: string[], ids: string[], { v
   const pass = async (seconds: number): Promise<[string, Fields][]> => {
     await settle();
     for (let left = 1000 * seconds; left > 0; left -= 125) {
-      moveClock(0.125);
+      advance(0.125);
       t.mock.timers.tick(125);
       await settle();
     }

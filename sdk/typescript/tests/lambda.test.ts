@@ -2,10 +2,12 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { AuthError, ClaimLostError, Client, DeadLetter, extendClaim, handOff, HandlerTimeoutError, InvalidArgumentError } from "spillway-mq";
 import { type JobReference, lambdaHandler, type Message, Postpone, Retry, UnavailableError } from "spillway-mq";
-import { endpoint, holdTimers, proxy, token, until } from "./support.js";
-import { eventOf, serve, setUpTrigger, untilCancelled, withEndpoint } from "./trigger-support.js";
+import { heldTimer, holdTimers } from "./clock.js";
+import { endpoint, fireTimer, proxy, token, until, watchRequests } from "./support.js";
+import { type Event, eventOf, serve, setUpTrigger, untilCancelled, withEndpoint } from "./trigger-support.js";
 
 const NO_FAILURES = { batchItemFailures: [] };
 const mustNotRun = (): never => assert.fail("the handler has run");
@@ -23,7 +25,7 @@ test("a job gets the consumer's message through its middleware, and costs a star
     handler: (message) => seen.push(message),
     middleware: [(_, proceed) => (seen.push("middleware"), proceed())],
   });
-  assert.deepEqual(await handler(await next(), remaining(60)), NO_FAILURES);
+  assert.deepEqual(await handler(await next(), remaining(900)), NO_FAILURES);
   const { id, created_at } = await client.getMessage(topic, (await sent).id!);
   const fields = { id, key, body, headers: { ...headers, "spillway-hops": "1" }, dedup_id: undefined, attempt: 1, last_attempt: false, created_at };
   assert.deepEqual(seen, ["middleware", { ...fields, topic, subscription: "s" }]);
@@ -50,19 +52,41 @@ test("of concurrent, repeated and purged events, the handler runs once", async (
 });
 
 test("a job that outlives its timeout is cancelled and retried, and a late event is dropped", async (t) => {
-  const { producer, queueEvents, options, requests, failures, drained } = await setUpTrigger(t);
+  const { fetch, receipts } = watchRequests();
+  const { client, topic, producer, queueEvents, options, requests, failures, expire, drained } = await setUpTrigger(t, {}, "s", { fetch });
   producer.send("a");
   producer.send("b");
-  const next = await queueEvents({ job_timeout: 5 });
+  const next = await queueEvents({ job_timeout: 900 });
   const [slow, late] = [await next(), await next()];
-  await lambdaHandler({ ...options, handler: untilCancelled })(slow);
+  const timers = holdTimers(800);
+  const limits: number[] = [];
+  const outlive = (message: Message): Promise<void> => {
+    limits.push(requests.extend[0].visibility_timeout, timers()[0].seconds);
+    timers()[0].fire();
+    return untilCancelled(message);
+  };
+  await lambdaHandler({ ...options, handler: outlive })(slow);
   assert.ok(failures[0] instanceof ClaimLostError);
-  assert.deepEqual([requests.ack, requests.release], [[], []]);
+  assert.deepEqual([limits, requests.ack, requests.release], [[900, 900], [], []]);
+
+  await expire(receipts[0], late.Records[0].receiptHandle);
+  /** Ends the delay of the next retry early, as an operator would. */
+  const nextRetry = async (): Promise<Event> => {
+    let event: Event | undefined;
+    void next().then((received) => (event = received));
+    await until(async () => {
+      await client.call("POST", `/v1/topics/${topic}/subscriptions/s/pending`, { action: "retry", all: true });
+      return event;
+    });
+    return event!;
+  };
+  const retry = await nextRetry();
   const attempts: number[] = [];
   const handler = lambdaHandler({ ...options, handler: ({ attempt }) => attempts.push(attempt) });
   await handler(late);
   assert.deepEqual<number[]>(attempts, []);
-  while (attempts.length < 2) await handler(await next());
+  await handler(retry);
+  await handler(await nextRetry());
   assert.deepEqual(attempts.toSorted(), [1, 2]); // a timeout before the start does not count
   await drained();
 });
@@ -123,11 +147,11 @@ test("a failed job is released as a consumer would release it, and its invocatio
 });
 
 test("a job is released shortly before the function's deadline", async (t) => {
-  const heldTimers = holdTimers(t, 800);
+  const timers = holdTimers(800);
   const { producer, queueEvents, options, warnings, failures, deadLetter } = await setUpTrigger(t, { max_deliveries: 1 });
   producer.send("a");
   const next = await queueEvents();
-  const handler = (message: Message): unknown => (heldTimers()[0].fire(), untilCancelled(message));
+  const handler = (message: Message): unknown => (timers()[0].fire(), untilCancelled(message));
   await lambdaHandler({ ...options, handler })(await next(), remaining(900));
   assert.ok(failures[0] instanceof HandlerTimeoutError);
   assert.deepEqual(warnings.map(({ code }) => code), ["handler_timeout"]);
@@ -136,41 +160,45 @@ test("a job is released shortly before the function's deadline", async (t) => {
 
 for (const mode of ["async", "sync"]) {
   test(`an invocation in the mode ${mode} reports a handler that ignores the deadline, and lasts as long as it`, async (t) => {
-    const heldTimers = holdTimers(t, 800);
-    const { producer, queueEvents, options, warnings, deadLetter } = await setUpTrigger(t, { max_deliveries: 1 });
+    holdTimers(1);
+    const { fetch, open } = watchRequests();
+    const { producer, queueEvents, options, warnings, deadLetter } = await setUpTrigger(t, { max_deliveries: 1 }, "s", { fetch });
     producer.send("a");
     const event = mode === "async" ? await (await queueEvents())() : eventOf({});
     let finish!: () => void;
     let report!: (error: unknown) => void;
     const reported = new Promise((resolve) => (report = resolve));
-    const handler = (): Promise<void> => (heldTimers()[0].fire(), new Promise((resolve) => (finish = resolve)));
+    const handler = (): Promise<void> => (heldTimer(895)!.fire(), new Promise((resolve) => (finish = resolve)));
     const invocation = lambdaHandler({ ...options, handler, on_failure: (...details) => report(details) })(event, remaining(900));
+    let hasEnded = false;
+    void invocation.finally(() => (hasEnded = true));
 
+    await fireTimer(1.25); // the time that the handler has to return
     await reported;
     if (mode === "async") assert.match(JSON.stringify((await deadLetter()).headers), /about to exceed its timeout/);
     assert.deepEqual(warnings.map(({ code }) => code), ["handler_timeout", "handler_abandoned"]);
-    assert.equal(await Promise.race([invocation, new Promise((resolve) => setTimeout(resolve, 100, "running"))]), "running");
+    await until(() => open.length === 0);
+    await setImmediate();
+    assert.equal(hasEnded, false);
     finish();
     assert.equal((await invocation).batchItemFailures.length, mode === "async" ? 0 : 1);
   });
 }
 
-test("a handler is cancelled 1 to 5 seconds before the deadline", async (t) => {
-  const timer = t.mock.method(globalThis, "setTimeout");
-  const handler = lambdaHandler({ handler: () => {} });
-  for (const [timeout, want] of [[1, 500], [3, 2000], [30, 27_000], [900, 895_000]]) {
-    timer.mock.resetCalls();
-    await handler(eventOf({}), remaining(timeout));
-    assert.equal(timer.mock.calls[0].arguments[1], want);
-  }
+test("a handler is cancelled 1 to 5 seconds before the deadline", async () => {
+  const timers = holdTimers(0.5);
+  const delays: number[] = [];
+  const handler = lambdaHandler({ handler: () => void delays.push(timers()[0].seconds) });
+  for (const timeout of [1, 3, 30, 900]) await handler(eventOf({}), remaining(timeout));
+  assert.deepEqual(delays, [0.5, 2, 27, 895]);
 });
 
 test("a handler can extend its job, and is cancelled if that reveals a lost claim", async (t) => {
   const { client, topic, producer, queueEvents, options, failures, requests } = await setUpTrigger(t);
   producer.send("a");
   const next = await queueEvents({ job_timeout: 3600 });
-  const heldTimers = holdTimers(t, 1800);
-  const hoursLeft = (): number[] => heldTimers().map(({ seconds }) => Math.round(seconds / 3600));
+  const timers = holdTimers(1800);
+  const hoursLeft = (): number[] => timers().map(({ seconds }) => Math.round(seconds / 3600));
   const observed: unknown[] = [];
   const handler = async (message: Message): Promise<void> => {
     observed.push(hoursLeft());
@@ -340,9 +368,11 @@ test("without an address, a batch downloads large bodies", async (t) => {
 
 test("at the deadline, a batch reports what is left, which has had no attempt", async () => {
   const warnings: any[] = [];
-  const handlers = [() => {}, throwing(new Retry(5)), untilCancelled, mustNotRun];
+  const timers = holdTimers(800);
+  const outlive = (message: Message): Promise<void> => (timers()[0].fire(), untilCancelled(message));
+  const handlers = [() => {}, throwing(new Retry(5)), outlive, mustNotRun];
   const options = { client: new Client(endpoint), warn: (error: unknown) => warnings.push(error), on_failure: () => {} };
-  const { batchItemFailures, spillwayReleases } = await lambdaHandler({ ...options, handler: (m) => handlers.shift()!(m) })(eventOf({}, {}, {}, {}), remaining(0.4));
+  const { batchItemFailures, spillwayReleases } = await lambdaHandler({ ...options, handler: (m) => handlers.shift()!(m) })(eventOf({}, {}, {}, {}), remaining(900));
   assert.deepEqual(batchItemFailures.map((item) => item.itemIdentifier), ["m1", "m2", "m3"]);
   assert.deepEqual(spillwayReleases?.map(({ countDelivery }) => countDelivery), [undefined, undefined, false]);
   assert.deepEqual([handlers.length, warnings.map(({ code }) => code)], [1, ["handler_timeout"]]);

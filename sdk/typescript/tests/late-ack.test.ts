@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client, type Message } from "spillway-mq";
-import { freezeClock, holdTimers, proxy, setUp, token, until } from "./support.js";
+import { advance, holdTimers } from "./clock.js";
+import { proxy, setUp, suspension, token, until } from "./support.js";
 
-const LIMIT = { timeout: 60_000 };
 /** Advancing the consumer's clock by these seconds is like suspending its process for longer than the visibility timeout. */
 const BLOCK = 601;
 
@@ -20,8 +20,7 @@ async function setUpJob() {
 }
 
 for (const [name, isSynchronous] of [["at once", true], ["after the consumer has noticed", false]] as const) {
-  test(`a handler that outlasts its claim and returns ${name} is acknowledged, and the log says why`, LIMIT, async (t) => {
-    const advance = freezeClock(t);
+  test(`a handler that outlasts its claim and returns ${name} is acknowledged, and the log says why`, async () => {
     const { consumer, acks, claimLost, warnings, requests } = await setUpJob();
     const handler = async (message: Message): Promise<void> => {
       await message.file(); // only the SDK uses the signal
@@ -36,8 +35,7 @@ for (const [name, isSynchronous] of [["at once", true], ["after the consumer has
   });
 }
 
-test("a handler that has read its signal is not acknowledged after a lost claim", LIMIT, async (t) => {
-  const advance = freezeClock(t);
+test("a handler that has read its signal is not acknowledged after a lost claim", async () => {
   const { consumer, acks, claimLost } = await setUpJob();
   const handler = async ({ signal }: Message): Promise<void> => {
     advance(BLOCK);
@@ -49,8 +47,7 @@ test("a handler that has read its signal is not acknowledged after a lost claim"
   assert.deepEqual(acks(), []);
 });
 
-test("a handler that swallows the failure of a cancelled download is not acknowledged", LIMIT, async (t) => {
-  const advance = freezeClock(t);
+test("a handler that swallows the failure of a cancelled download is not acknowledged", async () => {
   const { consumer, acks, claimLost } = await setUpJob();
   const handler = async (message: Message): Promise<void> => {
     advance(BLOCK);
@@ -64,16 +61,15 @@ test("a handler that swallows the failure of a cancelled download is not acknowl
 });
 
 for (const option of ["timeout", "drain_timeout"]) {
-  test(`a handler that exceeds its ${option} after a lost claim is not acknowledged`, LIMIT, async (t) => {
-    const advance = freezeClock(t);
+  test(`a handler that exceeds its ${option} after a lost claim is not acknowledged`, async () => {
     const { consumer, acks, claimLost, warnings } = await setUpJob();
-    const heldTimers = holdTimers(t, 900);
+    const timers = holdTimers(900);
     const handler = async (): Promise<void> => {
       advance(BLOCK);
       await claimLost();
       worker.stop();
-      await until(() => heldTimers().length > 0);
-      heldTimers()[0].fire();
+      await until(() => timers().length > 0);
+      timers()[0].fire();
       await until(() => warnings.length > 1);
     };
     const worker = consumer({ handler, [option]: 900 });
@@ -82,8 +78,7 @@ for (const option of ["timeout", "drain_timeout"]) {
   });
 }
 
-test("the log does not blame the event loop if an extension has failed", LIMIT, async (t) => {
-  const advance = freezeClock(t);
+test("the log does not blame the event loop if an extension has failed", async (t) => {
   const { consumer, claimLost, warnings } = await setUpJob();
   const url = await proxy(t, (request, response, forward) => (request.url!.endsWith("/extend") ? response.writeHead(503).end() : forward()));
   const handler = async (): Promise<void> => {
@@ -97,16 +92,16 @@ test("the log does not blame the event loop if an extension has failed", LIMIT, 
 });
 
 for (const [name, waitsForRedelivery] of [["has returned", false], ["is still running", true]] as const) {
-  test(`where no thread keeps claims, a message that the consumer's own poll claims again does not run twice, if its handler ${name}`, LIMIT, async () => {
-    const { client, topic, producer, seal, consumer, requests } = await setUp({ visibility_timeout: 1 }, { fetch });
+  test(`where no thread keeps claims, a message that the consumer's own poll claims again does not run twice, if its handler ${name}`, async () => {
+    const { fetch, suspend } = suspension();
+    const { producer, seal, consumer, expire } = await setUp({}, { fetch });
+    holdTimers(5); // the time for which the second delivery waits for the handler of the first
     producer.send("a");
     await seal();
     const attempts: number[] = [];
     const handler = async ({ attempt }: Message): Promise<void> => {
       if (attempts.push(attempt) > 1) return;
-      await until(() => requests.claims.length > 1);
-      await client.getTopic(topic); // lets the poll reach the server
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2500);
+      await suspend(expire);
       if (waitsForRedelivery) await until(() => worker.health().active > 1 || attempts.length > 1);
     };
     const worker = consumer({ handler, concurrency: 2, wait: 20 });

@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Client, DeadLetter, type Message, NotFoundError, Result, type SubscriptionConfig, WaitTimeoutError } from "spillway-mq";
+import { advance } from "./clock.js";
 import { proxy, setUp, token, until } from "./support.js";
 
-const LIMIT = { timeout: 120_000 };
 /** A server returns a body of up to 32 MiB inline. */
 const LARGE = Buffer.alloc(33 << 20);
 
@@ -38,7 +38,7 @@ async function setUpLookups(t: TestContext, config: SubscriptionConfig = {}) {
   return { ...fixture, results, sender, paths, logged, outage, send, work };
 }
 
-test("a lookup has the state of its job, and reads the subscription once", LIMIT, async (t) => {
+test("a lookup has the state of its job, and reads the subscription once", async (t) => {
   const { sender, topic, paths, send, work } = await setUpLookups(t);
   const ids = [await send("good"), await send("plain"), await send("bad")];
   for (const id of ids) assert.equal((await sender.getResult(topic, "s", id)).state, "pending");
@@ -49,7 +49,7 @@ test("a lookup has the state of its job, and reads the subscription once", LIMIT
   assert.deepEqual([`${jobs[0].result?.body}`, jobs[0].job_id, jobs[1].result], ["GOOD", ids[0], undefined]);
 });
 
-test("the large result of a delayed job is downloaded at once, or on demand", LIMIT, async (t) => {
+test("the large result of a delayed job is downloaded at once, or on demand", async (t) => {
   const { client, topic, results, send, work } = await setUpLookups(t);
   await client.updateTopic(topic, { delays: "allowed" });
   const id = await send("large", 1);
@@ -60,7 +60,7 @@ test("the large result of a delayed job is downloaded at once, or on demand", LI
   assert.ok((await result!.bytes()).equals(LARGE));
 });
 
-test("a changed result topic is read again", LIMIT, async (t) => {
+test("a changed result topic is read again", async (t) => {
   const { client, sender, topic, paths, send } = await setUpLookups(t);
   const [id, other] = [await send("good"), (await setUp()).topic];
   await sender.getResult(topic, "s", id);
@@ -69,7 +69,7 @@ test("a changed result topic is read again", LIMIT, async (t) => {
   assert.match(paths.at(-1)!, new RegExp(`${other}/results/`));
 });
 
-test("a wait survives an outage that outlasts retry_for", LIMIT, async (t) => {
+test("a wait survives an outage that outlasts retry_for", async (t) => {
   const { sender, topic, outage, logged, send, work } = await setUpLookups(t);
   const id = await send("good");
   outage.requests = 3;
@@ -78,7 +78,7 @@ test("a wait survives an outage that outlasts retry_for", LIMIT, async (t) => {
   assert.deepEqual([outage.requests, logged.length], [0, 1]);
 });
 
-test("concurrent waits share a request, and each gets its own outcome", LIMIT, async (t) => {
+test("concurrent waits share a request, and each gets its own outcome", async (t) => {
   const { client, sender, topic, results, paths, send, work } = await setUpLookups(t);
   const ids = await Promise.all(Array.from({ length: 150 }, (_, i) => send(`job ${i}`)));
   work();
@@ -89,10 +89,13 @@ test("concurrent waits share a request, and each gets its own outcome", LIMIT, a
   assert.deepEqual([outcomes, paths.length], [["invalid_argument", "message_not_found", ...ids.map(() => "succeeded")], 1]);
 });
 
-test("a wait ends with its timeout or its signal", LIMIT, async (t) => {
+test("a wait ends with its timeout or its signal", async (t) => {
   const { sender, topic, outage, paths, send } = await setUpLookups(t);
   const id = await send("good");
-  await assert.rejects(sender.waitForResult(topic, "s", id, { timeout: 0.05 }), WaitTimeoutError);
+  const hurried = assert.rejects(sender.waitForResult(topic, "s", id, { timeout: 0.05 }), WaitTimeoutError);
+  await until(() => paths.some((path) => path.includes("&wait=0.05&")));
+  advance(0.05);
+  await hurried;
   const [cancel, seen] = [new AbortController(), paths.length];
   const waiting = sender.waitForResult(topic, "s", id, { signal: cancel.signal });
   await until(() => paths.length > seen);
@@ -102,7 +105,7 @@ test("a wait ends with its timeout or its signal", LIMIT, async (t) => {
   await assert.rejects(sender.waitForEnd(topic, "s", { timeout: 0 }), /wait_timeout.*last request failed.*502/);
 });
 
-test("a permanent error ends a wait", LIMIT, async (t) => {
+test("a permanent error ends a wait", async (t) => {
   const { client, topic, send } = await setUpLookups(t, { result_lookup: 0 });
   await client.createSubscription(topic, "plain");
   const id = await send("good");
@@ -110,7 +113,7 @@ test("a permanent error ends a wait", LIMIT, async (t) => {
   await assert.rejects(client.waitForEnd(topic, "missing"), NotFoundError);
 });
 
-test("the end has the totals", LIMIT, async (t) => {
+test("the end has the totals", async (t) => {
   const { client, topic, send, seal, work } = await setUpLookups(t, { completion_topic: (await setUp()).topic });
   for (const body of ["good", "plain", "bad"]) await send(body);
   await seal();
@@ -118,7 +121,7 @@ test("the end has the totals", LIMIT, async (t) => {
   assert.deepEqual((await client.waitForEnd(topic, "s")).status.completion?.totals, { succeeded: 2, dead_lettered: 1, removed: 0 });
 });
 
-test("the end waits for the announcement only if there are totals", LIMIT, async (t) => {
+test("the end waits for the announcement only if there are totals", async (t) => {
   const unannounced = { end: true, totals: {} };
   const statuses = [{}, unannounced, { ...unannounced, completion: { round: 1 } }, {}, { end: true }];
   const client = new Client(await proxy(t, (_, response) => response.end(JSON.stringify({ status: statuses.shift() }))));

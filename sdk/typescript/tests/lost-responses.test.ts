@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { beforeEach, test } from "node:test";
 import { Client, ConflictError, NotFoundError, Producer, read, type SendOptions } from "spillway-mq";
+import { fromNow } from "./clock.js";
 import { collect, endpoint, token } from "./support.js";
 
 const other = new Client(endpoint, { token });
@@ -79,7 +80,7 @@ test("a failed check of the addresses has no effect", async () => {
 
 test("a seek is repeated only to a fixed position", async () => {
   await other.createSubscription(topic, "s");
-  const [id, past, future] = [(await send("a")).id!, new Date(Date.now() - 3_600_000), new Date(Date.now() + 3_600_000)];
+  const [id, past, future] = [(await send("a")).id!, fromNow(-3600), fromNow(3600)];
   for (const to of ["earliest", id, { [id.slice(0, 16)]: 0 }, 0, past, past.toJSON()]) await failing("lose").seek(topic, "s", to);
   for (const to of ["latest", new Date(), future, future.toJSON()]) await assertUnknown(failing("lose").seek(topic, "s", to), 1);
   await failing("unavailable").seek(topic, "s", "latest");
@@ -103,7 +104,7 @@ test("newer messages survive a purge or truncation", async () => {
     (client) => client.purgeSubscription(topic, "s"),
     (client) => client.purgeTopic(topic),
     (client) => client.truncateTopic(topic, "latest"),
-    (client) => client.truncateTopic(topic, new Date(Date.now() + 86_400_000)),
+    (client) => client.truncateTopic(topic, fromNow(86_400)),
   ];
   for (const call of calls) {
     await assertUnknown(call(failing("lose")), 1);

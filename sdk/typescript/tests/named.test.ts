@@ -2,8 +2,9 @@
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
 import { Client, ConflictError, InvalidArgumentError, NotFoundError, Producer, read } from "spillway-mq";
+import { fromNow } from "./clock.js";
+import { endpoint, token } from "./support.js";
 
-const { SPILLWAY_ENDPOINT: endpoint, SPILLWAY_TOKEN: token } = process.env;
 const name = "cart/../4 2+%é&=?'";
 let faults: string[];
 let topic: string;
@@ -42,7 +43,7 @@ test("replace, get and cancel", async () => {
 });
 
 test("deliver_at", async () => {
-  const due = new Date(Date.now() + 600_000);
+  const due = fromNow(600);
   const producer = new Producer(client, topic);
   assert.throws(() => producer.send("a", { deliver_at: new Date(NaN) }), /deliver_at must be a valid Date/);
   faults = ["lose"];

@@ -4,7 +4,8 @@ import { Readable } from "node:stream";
 import { beforeEach, test } from "node:test";
 import { Client, ConflictError, InvalidArgumentError, NotFoundError, Producer, SpillwayError } from "spillway-mq";
 import type { PeekOptions, SendOptions } from "spillway-mq";
-import { collect, endpoint, token } from "./support.js";
+import { fromNow } from "./clock.js";
+import { collect, endpoint, token, VISIBILITY } from "./support.js";
 
 const client = new Client(endpoint, { token });
 let topic: string;
@@ -117,7 +118,7 @@ test("peek selects messages", async () => {
     [{ text: "E + 3" }, ["three + 3"]],
     [{ newest_first: true }, ["three + 3", "two", "one"]],
     [{ segment: second.id!.slice(0, 16), offset: 1 }, ["two", "three + 3"]],
-    [{ from: new Date(Date.now() + 3_600_000) }, []],
+    [{ from: fromNow(3600) }, []],
   ];
   for (const [options, wanted] of cases) assert.deepEqual(await peek(options), wanted);
   assert.deepEqual((await claim()).map(({ attempt }) => attempt), [1]);
@@ -125,7 +126,7 @@ test("peek selects messages", async () => {
 });
 
 test("pause and resume", async () => {
-  await client.createSubscription(topic, "s");
+  await client.createSubscription(topic, "s", { visibility_timeout: VISIBILITY });
   for (const [pause, resume] of [
     [() => client.pauseTopic(topic), () => client.resumeTopic(topic)],
     [() => client.pauseSubscription(topic, "s"), () => client.resumeSubscription(topic, "s")],
@@ -141,7 +142,7 @@ test("pause and resume", async () => {
 test("purge and truncate", async () => {
   await client.createSubscription(topic, "s");
   const [, second] = [await send("a"), await send("b"), await send("c"), await send("later", { delay: 600 })];
-  await client.truncateTopic(topic, new Date(Date.now() - 3_600_000));
+  await client.truncateTopic(topic, fromNow(-3600));
   await client.truncateTopic(topic, second.id!);
   assert.deepEqual(await client.purgeSubscription(topic, "s"), { purged: 2 });
   assert.deepEqual([await claim(), await peek()], [[], ["b", "c"]]);

@@ -1,18 +1,18 @@
 // The requests that postponed messages share.
 import assert from "node:assert/strict";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { Postpone } from "spillway-mq";
-import { freezeClock, holdTimers, setUp, until } from "./support.js";
+import { holdTimers } from "./clock.js";
+import { setUp, until } from "./support.js";
 
 /** Postpones one message by each delay, stops the consumer, and returns the number of requests and the delays that the messages got. */
-async function postponeAll(t: TestContext, delays: number[]): Promise<{ count: number; granted: number[] }> {
+async function postponeAll(delays: number[]): Promise<{ count: number; granted: number[] }> {
   const { producer, consumer, requests } = await setUp();
   for (const [i] of delays.entries()) producer.send(`${i}`);
   await producer.flush();
   let handled = 0;
   // The count must not depend on the machine's speed, so only the stop sends the queued releases.
-  freezeClock(t);
-  holdTimers(t, 0.02);
+  holdTimers(0.02);
   const worker = consumer({
     handler: ({ body }) => {
       if (++handled === delays.length) worker.stop();
@@ -25,13 +25,13 @@ async function postponeAll(t: TestContext, delays: number[]): Promise<{ count: n
   return { count: requests.release.length, granted };
 }
 
-test("postponing many messages until one time takes one request, with the longest delay", async (t) => {
+test("postponing many messages until one time takes one request, with the longest delay", async () => {
   const delays = Array.from({ length: 300 }, (_, i) => 3600 - i / 1000); // the remaining time shrinks
-  assert.deepEqual(await postponeAll(t, delays), { count: 1, granted: delays.map(() => 3600) });
+  assert.deepEqual(await postponeAll(delays), { count: 1, granted: delays.map(() => 3600) });
 });
 
-test("a delay is lengthened by at most 5% and a second", async (t) => {
-  const { granted } = await postponeAll(t, [1.9, 1.96, 2, 43_198.9, 43_199.1, 50_000]);
+test("a delay is lengthened by at most 5% and a second", async () => {
+  const { granted } = await postponeAll([1.9, 1.96, 2, 43_198.9, 43_199.1, 50_000]);
   assert.deepEqual(granted, [1.9, 2, 2, 43_199.1, 43_199.1, 50_000]);
 });
 

@@ -1,19 +1,15 @@
 // Several subscriptions on one pool of handlers.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { Client, NotFoundError, PriorityConsumer, Retry, SourceError } from "spillway-mq";
 import type { ConsumerOptions, Message, Source, SubscriptionConfig } from "spillway-mq";
-import { endpoint, freezeClock, proxy, setUp, token, until } from "./support.js";
+import { advance, runIntervals } from "./clock.js";
+import { endpoint, proxy, setUp, token, until, watchRequests } from "./support.js";
 
-const LIMIT = { timeout: 60_000 };
-/** The milliseconds in which a consumer looks twice for messages to give back. */
-const TWO_CHECKS = 250;
-
-/** Gives each source a topic of its own. The consumer's clock moves only with `advance`, and `block` waits for `resume`. */
+/** Gives each source a topic of its own. `block` waits for `resume`. */
 async function setUpSources(t: TestContext) {
-  const { client, topic, requests } = await setUp();
-  const advance = freezeClock(t);
+  const { fetch, open } = watchRequests();
+  const { client, topic, requests } = await setUp({}, { fetch });
   const sources: Source[] = [];
   const started: Message[] = [];
   let resume!: () => void;
@@ -45,10 +41,10 @@ async function setUpSources(t: TestContext) {
   };
   const order = (): string => started.map((message) => message.subscription).join("");
   const bodies = (): string[] => started.map((message) => `${message.body}`);
-  return { client, requests, advance, sources, started, block: () => resumed, resume, post, send, add, start, order, bodies };
+  return { client, requests, open, sources, started, block: () => resumed, resume, post, send, add, start, order, bodies };
 }
 
-test("strict order holds across claims", LIMIT, async (t) => {
+test("strict order holds across claims", async (t) => {
   const { add, post, start, order, started, sources } = await setUpSources(t);
   for (const name of "abc") await add(name, 7).then(() => post(name, "seal"));
   const { consumer, running } = start({ max_messages: 2, concurrency: 3 });
@@ -58,7 +54,7 @@ test("strict order holds across claims", LIMIT, async (t) => {
   assert.equal(consumer.health().state, "stopped");
 });
 
-test("starts follow the weights", LIMIT, async (t) => {
+test("starts follow the weights", async (t) => {
   const { add, start, order } = await setUpSources(t);
   await add("a", 20, { weight: 4 });
   await add("b", 20, { weight: 1 });
@@ -67,7 +63,7 @@ test("starts follow the weights", LIMIT, async (t) => {
   assert.equal(order().slice(0, 20), "abaaa".repeat(4));
 });
 
-test("an idle source accumulates no credit", LIMIT, async (t) => {
+test("an idle source accumulates no credit", async (t) => {
   const { add, send, start, order, block, resume } = await setUpSources(t);
   await add("a", 14, { weight: 1 });
   await add("b", 0, { weight: 1 });
@@ -80,7 +76,7 @@ test("an idle source accumulates no credit", LIMIT, async (t) => {
   assert.equal(order().slice(10), "babababa");
 });
 
-test("an urgent message overtakes the prefetched ones of a key", LIMIT, async (t) => {
+test("an urgent message overtakes the prefetched ones of a key", async (t) => {
   const { add, send, start, bodies, block, resume } = await setUpSources(t);
   await add("a");
   await add("b", 3, { ordering: "key" });
@@ -93,8 +89,8 @@ test("an urgent message overtakes the prefetched ones of a key", LIMIT, async (t
   assert.equal(bodies().join(" "), "b0 b1 a0 a1 a2 b2");
 });
 
-test("a waiting message is given back and keeps its rank", LIMIT, async (t) => {
-  const { add, send, start, started, block, resume, advance, requests } = await setUpSources(t);
+test("a waiting message is given back and keeps its rank", async (t) => {
+  const { add, send, start, started, block, resume, requests } = await setUpSources(t);
   await add("a");
   await add("b", 2);
   const { consumer } = start({ handler: block });
@@ -109,8 +105,8 @@ test("a waiting message is given back and keeps its rank", LIMIT, async (t) => {
   assert.deepEqual(started.map(({ body, attempt }) => `${body}:${attempt}`), ["b0:1", "a0:1", "b1:1"]);
 });
 
-test("a rate-limited message waits for three seconds at most", LIMIT, async (t) => {
-  const { add, send, start, order, bodies, block, resume, advance, requests, client, sources } = await setUpSources(t);
+test("a rate-limited message waits for three seconds at most", async (t) => {
+  const { add, send, start, order, bodies, block, resume, requests, client, sources } = await setUpSources(t);
   await add("a");
   await add("b", 3);
   const { consumer } = start({ handler: block });
@@ -120,7 +116,7 @@ test("a rate-limited message waits for three seconds at most", LIMIT, async (t) 
   await send("a", 5);
   await until(() => consumer.health().waiting);
   advance(2);
-  await sleep(TWO_CHECKS);
+  runIntervals();
   assert.equal(consumer.health().waiting, 1);
   advance(1);
   await until(() => requests.release.length);
@@ -129,26 +125,27 @@ test("a rate-limited message waits for three seconds at most", LIMIT, async (t) 
   assert.equal(order(), "bbb");
 });
 
-test("a slowly limited source claims only for a free slot", LIMIT, async (t) => {
-  const { add, send, start, order, block, resume, advance, requests } = await setUpSources(t);
+test("a slowly limited source claims only for a free slot", async (t) => {
+  const { add, send, start, order, block, resume, requests, open } = await setUpSources(t);
   await add("a", 0, { rate_limit_per_key: { deliveries: 10, period: 86_400, burst: 10 } });
   await add("b");
   const { consumer } = start({ handler: block });
-  await until(() => requests.claims.filter(({ wait }) => wait > 0).length === 2);
+  await until(() => requests.claims.filter(({ wait }) => wait > 0).length >= 2);
   const known = new Set(Object.keys(requests));
   await send("b", 3);
   await until(() => Object.keys(requests).some((action) => !known.has(action))); // a request that ends a poll is listed under the poll's ID
-  await sleep(TWO_CHECKS);
-  await send("a", 10);
+  await until(() => open.length === 0);
+  const claims = requests.claims.length;
   advance(5);
-  await sleep(TWO_CHECKS);
-  assert.equal(consumer.health().waiting, 0);
+  runIntervals();
+  await send("a", 10);
+  assert.deepEqual([consumer.health().waiting, requests.claims.length], [0, claims]);
   resume();
   await until(() => order().length === 13);
   assert.deepEqual([order(), requests.release], ["baaaaaaaaaabb", []]);
 });
 
-test("a limit of slots keeps the others free", LIMIT, async (t) => {
+test("a limit of slots keeps the others free", async (t) => {
   const { add, send, start, order, block, resume, sources } = await setUpSources(t);
   await add("a");
   await add("b", 5);
@@ -162,7 +159,7 @@ test("a limit of slots keeps the others free", LIMIT, async (t) => {
   await until(() => order().length === 6);
 });
 
-test("a retry keeps the order of a key", LIMIT, async (t) => {
+test("a retry keeps the order of a key", async (t) => {
   const { add, start, bodies } = await setUpSources(t);
   await add("a", 4, { ordering: "key" });
   await add("b", 4);
@@ -172,8 +169,8 @@ test("a retry keeps the order of a key", LIMIT, async (t) => {
 });
 
 for (const action of ["claims", "release"]) {
-  test(`a paused source, a failing one, and a hanging ${action} request do not hold up the others`, LIMIT, async (t) => {
-    const { add, post, start, order, advance, block } = await setUpSources(t);
+  test(`a paused source, a failing one, and a hanging ${action} request do not hold up the others`, async (t) => {
+    const { add, post, start, order, block } = await setUpSources(t);
     for (const name of ["paused", "failing", "hanging"]) await add(name, 1);
     await add("b", 3);
     await post("paused", "pause");
@@ -195,7 +192,7 @@ for (const action of ["claims", "release"]) {
   });
 }
 
-test("idle sources have one long poll each", LIMIT, async (t) => {
+test("idle sources have one long poll each", async (t) => {
   const { add, start, requests } = await setUpSources(t);
   await add("a");
   await add("b");
@@ -206,7 +203,7 @@ test("idle sources have one long poll each", LIMIT, async (t) => {
   assert.deepEqual(requests.claims.map(({ wait }) => wait).toSorted(), [0, 0, 20, 20]);
 });
 
-test("sources share the slots and stall together", LIMIT, async (t) => {
+test("sources share the slots and stall together", async (t) => {
   const { add, start, order, block } = await setUpSources(t);
   await add("a", 1);
   await add("b", 5);
@@ -216,7 +213,7 @@ test("sources share the slots and stall together", LIMIT, async (t) => {
   assert.equal(order(), "abb");
 });
 
-test("a fatal error names its source and drains the others", LIMIT, async (t) => {
+test("a fatal error names its source and drains the others", async (t) => {
   const { client, add, start, order, block, resume, sources, requests } = await setUpSources(t);
   await add("a");
   await add("b", 2);

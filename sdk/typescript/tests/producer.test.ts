@@ -8,6 +8,7 @@ import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import { promisify } from "node:util";
 import { Client, type Message, Producer, read } from "spillway-mq";
+import { holdTimers } from "./clock.js";
 import { collect, proxy, setUp, token, until } from "./support.js";
 
 const large = randomBytes(3 << 19);
@@ -27,16 +28,14 @@ test("a linger that the server announces or the user sets is honoured", async (t
   const url = await proxy(t, (_request, _response, forward) => forward(({ headers }) => (headers["spillway-linger"] = "0.75")));
   const announced = new Producer(new Client(url, { token }), topic);
   await announced.send("learns the linger");
-  t.mock.method(performance, "now", () => 0);
-  const delays: number[] = [];
-  const realTimeout = setTimeout;
-  t.mock.method(globalThis, "setTimeout", (run: () => void, delay: number) => {
-    const isLinger = delay === 750 || delay === 250;
-    if (isLinger) delays.push(delay);
-    return realTimeout(run, isLinger ? 0 : delay);
-  });
-  for (const producer of [announced, new Producer(client, topic, { linger: 0.25 })]) await producer.send("a");
-  assert.deepEqual(delays, [750, 250]);
+  const timers = holdTimers(0.1);
+  for (const [producer, linger] of [[announced, 0.75], [new Producer(client, topic, { linger: 0.25 }), 0.25]] as const) {
+    const sent = producer.send("a");
+    await until(() => timers().length > 0);
+    assert.deepEqual(timers().map(({ seconds }) => seconds), [linger]);
+    timers()[0].fire();
+    await sent;
+  }
 });
 
 test("an ignored delay is reported once for each topic", async () => {

@@ -113,7 +113,7 @@ test("a resumed read reports the segments that a restore has lost", async (t) =>
 });
 
 for (const hanging of ["follow", "poll", "records", "object"]) {
-  test(`a signal ends a read that waits for ${hanging}`, { timeout: 20_000 }, async (t) => {
+  test(`a signal ends a read that waits for ${hanging}`, async (t) => {
     const stop = new AbortController();
     const { client } = await scripted(t, (action, url) => {
       if (action === hanging) return void stop.abort();

@@ -6,10 +6,10 @@ import { test, type TestContext } from "node:test";
 import { Client, ConflictError, handOff, type JobReference, lambdaHandler, type Message, type Middleware, openFile } from "spillway-mq";
 import { PriorityConsumer, read, Result, type SubscriptionConfig, type TopicConfig, UnavailableError, WebhookHandler } from "spillway-mq";
 import { makeMessage, runHandler } from "spillway-mq/testing";
-import { collect, endpoint, freezeClock, proxy, setUp, token, until } from "./support.js";
+import { advance } from "./clock.js";
+import { collect, endpoint, proxy, setUp, suspension, token, until, VISIBILITY } from "./support.js";
 import { eventOf, SECRET, setUpTrigger, signed, withEndpoint } from "./trigger-support.js";
 
-const LIMIT = { timeout: 120_000 };
 const MIB = 1 << 20;
 
 const echo = ({ body }: Message): Result => new Result(`${body}`.toUpperCase());
@@ -50,7 +50,7 @@ function barrier(count: number): () => Promise<void> {
   };
 }
 
-test("a result is stored, and a value that is none is ignored", LIMIT, async () => {
+test("a result is stored, and a value that is none is ignored", async () => {
   const returned: Record<string, unknown> = {
     a: new Result("é", { headers: { kind: "text" } }),
     b: new Result(new Blob([Uint8Array.of(255, 0)], { type: "image/png" })),
@@ -72,7 +72,7 @@ test("a result is stored, and a value that is none is ignored", LIMIT, async () 
 });
 
 for (const [size, expected] of [[1, 7], [MIB, 2]] as const) {
-  test(`results of ${size} bytes share requests that fit into Lambda`, LIMIT, async () => {
+  test(`results of ${size} bytes share requests that fit into Lambda`, async () => {
     const { consumer, results, requests } = await setUpJobs([..."abcdefg"]);
     const together = barrier(7);
     await consumer({ concurrency: 7, handler: () => together().then(() => new Result("x".repeat(size))) }).run();
@@ -81,7 +81,7 @@ for (const [size, expected] of [[1, 7], [MIB, 2]] as const) {
   });
 }
 
-test("a request that a proxy refuses is split, and fails only the result that cannot fit", LIMIT, async (t) => {
+test("a request that a proxy refuses is split, and fails only the result that cannot fit", async (t) => {
   const { consumer, results } = await setUpJobs([..."abcd"]);
   const url = await proxy(t, (request, response, forward) => (Number(request.headers["content-length"]) > 2000 ? response.writeHead(413).end() : forward()));
   const [together, failures] = [barrier(4), [] as string[]];
@@ -96,7 +96,7 @@ test("a request that a proxy refuses is split, and fails only the result that ca
   assert.match(failures[0], /^TooLargeError/);
 });
 
-test("large results are uploaded under the claim", LIMIT, async () => {
+test("large results are uploaded under the claim", async () => {
   const { consumer, results, requests } = await setUpJobs([..."abc"]);
   const content = { a: randomBytes(MIB + 1), b: randomBytes(17 * MIB), c: Buffer.from("c") };
   const handler = async (message: Message): Promise<Result> => {
@@ -117,7 +117,7 @@ for (const [name, config, result, reason] of [
   ["an invalid header", {}, () => new Result("a", { headers: { ["n".repeat(300)]: "v" } }), /invalid_argument|too_large/],
   ["a failed upload", {}, () => new Result(Readable.from([Buffer.alloc(1)]), { size: 2 * MIB }), /stream ended after 1 of/],
 ] as const) {
-  test(`${name} fails the message, and is reported`, LIMIT, async () => {
+  test(`${name} fails the message, and is reported`, async () => {
     const { consumer, requests, warnings } = await setUpJobs(["a"], config);
     const worker = consumer({ handler: result });
     const running = worker.run();
@@ -130,8 +130,8 @@ for (const [name, config, result, reason] of [
   });
 }
 
-test("a refused result is not overtaken in its key", LIMIT, async (t) => {
-  freezeClock(t); // handlers then seem instant, so that the consumer claims the later messages together
+test("a refused result is not overtaken in its key", async () => {
+  // The clock stands still, so handlers seem instant, and the consumer claims the later messages together.
   const { consumer, results, requests } = await setUpJobs(["a0", "a1", "a2", "a3"], { ordering: "key" }, { max_message_bytes: 1024 });
   const handled: string[] = [];
   const handler = ({ body }: Message): Result => new Result(handled.push(`${body}`) === 2 ? new Uint8Array(2000) : body);
@@ -140,15 +140,14 @@ test("a refused result is not overtaken in its key", LIMIT, async (t) => {
   assert.deepEqual(requests.release.map(({ receipts, count_delivery }) => [receipts.length, count_delivery]), [[1, undefined], [2, false]]);
 });
 
-test("a lost response stores one result", LIMIT, async () => {
+test("a lost response stores one result", async () => {
   const { consumer, results, requests, faults } = await setUpJobs(["a"]);
   faults.ack = ["lose"];
   await consumer({ handler: echo }).run();
   assert.deepEqual([await results.stored(), requests.ack.length], [["A"], 2]);
 });
 
-test("while the result topic is unavailable, the consumer keeps its claim, claims nothing, and warns once", LIMIT, async (t) => {
-  const advance = freezeClock(t);
+test("while the result topic is unavailable, the consumer keeps its claim, claims nothing, and warns once", async (t) => {
   const { consumer, topic, results, requests, warnings } = await setUpJobs(["a"]);
   const attempts: number[] = [];
   const handler = async ({ attempt }: Message): Promise<Result> => {
@@ -170,7 +169,7 @@ test("while the result topic is unavailable, the consumer keeps its claim, claim
   assert.deepEqual([await results.stored(), attempts, warnings.map(({ code }) => code)], [["kept"], [1], ["result_topic_unavailable"]]);
 });
 
-test("an upload waits for the result topic beyond retry_for", LIMIT, async (t) => {
+test("an upload waits for the result topic beyond retry_for", async (t) => {
   const { consumer, topic, results, warnings } = await setUpJobs(["a"]);
   let steps = 0;
   const url = await proxy(t, (request, _, forward) => forward(() => (steps += Number(request.url!.endsWith("/extend")))));
@@ -183,7 +182,7 @@ test("an upload waits for the result topic beyond retry_for", LIMIT, async (t) =
 });
 
 for (const [step, size] of [["ack", 1], ["upload", 2 * MIB]] as const) {
-  test(`a stop without a drain_timeout keeps a job whose ${step} waits for the result topic`, LIMIT, async () => {
+  test(`a stop without a drain_timeout keeps a job whose ${step} waits for the result topic`, async () => {
     const { consumer, topic, results, requests, warnings } = await setUpJobs(["a"]);
     const worker = consumer({ handler: () => results.block().then(() => new Result(new Uint8Array(size))) });
     const running = worker.run();
@@ -197,7 +196,7 @@ for (const [step, size] of [["ack", 1], ["upload", 2 * MIB]] as const) {
     assert.deepEqual([(await results.messages()).map((message) => message.size), requests.release], [[size], []]);
   });
 
-  test(`a stop gives back a job whose ${step} waits for the result topic`, LIMIT, async () => {
+  test(`a stop gives back a job whose ${step} waits for the result topic`, async () => {
     const { consumer, results, requests, warnings } = await setUpJobs(["a"]);
     const worker = consumer({ handler: () => results.block().then(() => new Result(new Uint8Array(size))), drain_timeout: 600 });
     const running = worker.run();
@@ -208,35 +207,29 @@ for (const [step, size] of [["ack", 1], ["upload", 2 * MIB]] as const) {
   });
 }
 
-test("a late ack keeps its result, also if the consumer's own poll has claimed the message again", LIMIT, async () => {
-  const { client, topic, consumer, results, requests } = await setUpJobs(["a"], { visibility_timeout: 1 });
+test("a late ack keeps its result, also if the consumer's own poll has claimed the message again", async () => {
+  const { fetch, suspend } = suspension();
+  const { consumer, results, expire } = await setUpJobs(["a"]);
   const handler = async ({ attempt }: Message): Promise<Result> => {
-    await until(() => requests.claims.length > 1);
-    await client.getTopic(topic); // lets the poll reach the server
-    if (attempt === 1) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2500);
+    if (attempt === 1) await suspend(expire);
     return new Result(`attempt ${attempt}`);
   };
-  await consumer({ handler, concurrency: 2, wait: 20 }).run();
+  await consumer({ handler, concurrency: 2, wait: 20 }, new Client(endpoint, { token, fetch })).run();
   assert.deepEqual(await results.stored(), ["attempt 1"]);
 });
 
-test("a late ack with a result precedes the next claim", LIMIT, async (t) => {
-  const advance = freezeClock(t);
+test("a late ack with a result precedes the next claim", async (t) => {
   const { consumer, results } = await setUpJobs(["a"]);
   const actions: string[] = [];
   const url = await proxy(t, (request, response, forward) => {
     actions.push(request.url!.split("/").at(-1)!);
     return actions.join() === "s,claims,ack" ? response.writeHead(502).end() : forward();
   });
-  const handler = (): Result => {
-    advance(601);
-    return new Result("late");
-  };
-  await consumer({ handler }, new Client(url, { token })).run();
+  await consumer({ handler: () => (advance(VISIBILITY + 1), new Result("late")) }, new Client(url, { token })).run();
   assert.deepEqual([actions, await results.stored()], [["s", "claims", "ack", "ack", "claims"], ["late"]]);
 });
 
-test("a source whose results wait leaves the slots to the others", LIMIT, async (t) => {
+test("a source whose results wait leaves the slots to the others", async (t) => {
   const { client, topic, results } = await setUpJobs(["a1", "a2"]);
   const low = await setUp();
   const [handled, warnings] = [[] as string[], [] as unknown[]];
@@ -258,30 +251,36 @@ test("a source whose results wait leaves the slots to the others", LIMIT, async 
 });
 
 /** Returns the event of a job of an asynchronous trigger. */
-async function setUpJob(t: TestContext, config: SubscriptionConfig = {}, job_timeout = 600) {
+async function setUpJob(t: TestContext, config: SubscriptionConfig = {}) {
   const results = await setUpResults();
   const fixture = await setUpTrigger(t, { result_topic: results.name, ...config });
   fixture.producer.send("job");
-  const nextEvent = await fixture.queueEvents({ job_timeout });
+  const nextEvent = await fixture.queueEvents();
   return { ...fixture, results, event: await nextEvent() };
 }
 
-test("a job stores its result", LIMIT, async (t) => {
+test("a job stores its result", async (t) => {
   const { options, event, results, drained } = await setUpJob(t);
   assert.deepEqual(await lambdaHandler({ ...options, handler: echo })(event), { batchItemFailures: [] });
   await drained();
   assert.deepEqual(await results.stored(), ["JOB"]);
 });
 
-test("a job fails if its result is refused", LIMIT, async (t) => {
+test("a job fails if its result is refused", async (t) => {
   const { options, event, requests, failures } = await setUpJob(t, { result_topic: "" });
   await lambdaHandler({ ...options, handler: echo })(event);
   assert.match(requests.release[0].reason, /no_result_topic/);
   assert.equal(failures.length, 1);
 });
 
-test("a job extends its claim while the result topic is unavailable", LIMIT, async (t) => {
-  const { options, topic, event, results, requests, warnings } = await setUpJob(t, {}, 19);
+test("a job extends its claim while the result topic is unavailable", async (t) => {
+  const { options, topic, event, results, requests, warnings } = await setUpJob(t);
+  // Only the SDK learns of the short timeout, so that the claim cannot really expire.
+  event.Records[0].attributes.SpillwayJobTimeout = "19";
+  const realFetch = fetch;
+  t.mock.method(globalThis, "fetch", (url: string, init: RequestInit) =>
+    realFetch(url, url.endsWith("/extend") ? { ...init, body: JSON.stringify({ ...JSON.parse(`${init.body}`), visibility_timeout: VISIBILITY }) } : init),
+  );
   await results.block();
   const invocation = lambdaHandler({ ...options, handler: echo })(event);
   await until(() => requests.ack.length >= 2);
@@ -291,7 +290,7 @@ test("a job extends its claim while the result topic is unavailable", LIMIT, asy
   assert.deepEqual([await results.stored(), warnings.length], [["JOB"], 1]);
 });
 
-test("the stop of a webhook gives back a job that waits for the result topic", LIMIT, async (t) => {
+test("the stop of a webhook gives back a job that waits for the result topic", async (t) => {
   const { options, event, results, requests } = await setUpJob(t);
   await results.block();
   const webhook = new WebhookHandler({ ...options, handler: echo, secret: SECRET, drain_timeout: 0 });
@@ -301,7 +300,7 @@ test("the stop of a webhook gives back a job that waits for the result topic", L
   assert.deepEqual(requests.release.map(({ count_delivery }) => count_delivery), [false]);
 });
 
-test("a job that was handed off gets its result from ackJob", LIMIT, async (t) => {
+test("a job that was handed off gets its result from ackJob", async (t) => {
   const { client, topic, options, event, results, warnings, drained } = await setUpJob(t);
   let job!: JobReference;
   const handler = (message: Message): Result => {
@@ -320,7 +319,7 @@ test("a job that was handed off gets its result from ackJob", LIMIT, async (t) =
   assert.deepEqual((await results.messages()).map(({ size, headers }) => [size, headers.kind]), [[2 * MIB, "large"]]);
 });
 
-test("a batch stores its results, and uploads what the response cannot hold", LIMIT, async (t) => {
+test("a batch stores its results, and uploads what the response cannot hold", async (t) => {
   const results = await setUpResults();
   const { producer, options, invoke, drained } = await setUpTrigger(t, { result_topic: results.name });
   const sizes: Record<string, number> = { a: 1, b: 2 * MIB, c: MIB, d: MIB, e: MIB, f: MIB, g: MIB, h: MIB };
@@ -331,7 +330,7 @@ test("a batch stores its results, and uploads what the response cannot hold", LI
   assert.deepEqual(Object.fromEntries((await results.messages()).map(({ headers, size }) => [headers.job, size])), sizes);
 });
 
-test("a batch without an address fails only a result that needs an upload", LIMIT, async () => {
+test("a batch without an address fails only a result that needs an upload", async () => {
   const failures: unknown[] = [];
   const invoke = withEndpoint(undefined, () => lambdaHandler({ handler: zeros, on_failure: (error) => failures.push(error) }));
   assert.deepEqual(await invoke(eventOf({ body: "3" }, { body: `${MIB + 1}` })), {

@@ -2,6 +2,8 @@
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
 import { Client, Consumer, type Credentials, Producer, sigV4 } from "spillway-mq";
+import { fromNow } from "./clock.js";
+import { skewDate, VISIBILITY } from "./support.js";
 
 const proxy = process.env.SPILLWAY_IAM_ENDPOINT;
 const functionUrl = "https://abc.lambda-url.eu-north-1.on.aws/";
@@ -24,7 +26,7 @@ beforeEach(() => {
 });
 
 function credentials(key: string, minutes?: number): Credentials {
-  const expiration = minutes === undefined ? undefined : new Date(Date.now() + 60_000 * minutes);
+  const expiration = minutes === undefined ? undefined : fromNow(60 * minutes);
   const sessionToken = key === "permanent" ? undefined : `token/${key}`;
   return { accessKeyId: key, secretAccessKey: `secret/${key}`, sessionToken, expiration };
 }
@@ -88,7 +90,7 @@ test("presigned requests are not signed", async () => {
   const client = new Client(functionUrl, { sign: (_, url) => ({ "X-Fault": url.endsWith("/claims") ? "by-reference" : "" }) });
   const [topic, large, received] = [crypto.randomUUID(), Buffer.alloc(2 << 20, "x"), [] as boolean[]];
   await client.createTopic(topic);
-  await client.createSubscription(topic, "s");
+  await client.createSubscription(topic, "s", { visibility_timeout: VISIBILITY });
   await new Producer(client, topic).send(large);
   await client.call("POST", `/v1/topics/${topic}/seal`);
   await new Consumer(client, topic, "s", { wait: 0.1, handler: (m) => received.push(large.equals(m.body)) }).run();
@@ -118,11 +120,10 @@ test("a provider is retried only after it has worked", async () => {
 });
 
 test("a wrong clock is corrected from the rejection, even without retries", async (t) => {
-  const realDate = Date.now;
-  let skew = 0;
-  t.mock.method(Date, "now", () => realDate() + skew);
+  const setSkew = skewDate(t, 0);
   const client = new Client(functionUrl, { retry_for: 0 });
-  for (skew of [3_600_000, -3_600_000, 0]) {
+  for (const skew of [3600, -3600, 0]) {
+    setSkew(skew);
     sent = [];
     await Promise.all([list(client), list(client)]);
     await list(client);

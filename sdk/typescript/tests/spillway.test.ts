@@ -1,12 +1,11 @@
 // Run by `make test SUITE=clients`, against a server behind a proxy that injects the fault named in the X-Fault header.
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Consumer, DeadLetter, Producer, read, Retry } from "spillway-mq";
 import type { ConsumerOptions, DroppedError, Message, SpillwayError } from "spillway-mq";
-import { freezeClock, lengthenTimeouts } from "./support.js";
+import { advance, fromNow, holdTimers } from "./clock.js";
+import { endpoint, skewDate, token, until, VISIBILITY } from "./support.js";
 
-const { SPILLWAY_ENDPOINT: endpoint, SPILLWAY_TOKEN: token } = process.env;
 const client = new Client(endpoint, { token, sign });
 let requests: Record<string, Record<string, unknown>[]>; // request bodies, by the last element of the path
 let faults: Record<string, string[]>;
@@ -25,7 +24,7 @@ function sign(_method: string, url: string, body = "{}"): Record<string, string>
 
 /** Produces the bodies, each keyed by its first letter, and seals the topic so that consumers finish. */
 async function produceAndSeal(bodies: string[], config = {}): Promise<void> {
-  await client.createSubscription(topic, "s", { visibility_timeout: 600, ...config });
+  await client.createSubscription(topic, "s", { visibility_timeout: VISIBILITY, ...config });
   const producer = new Producer(client, topic);
   for (const body of bodies) producer.send(body, { key: body[0] });
   await producer.flush();
@@ -50,14 +49,17 @@ async function readAll(log = read(client, topic)): Promise<Message[]> {
 
 test("retries honor Retry-After and store once", async () => {
   faults.messages = ["throttle", "lose", "gateway", "entry"];
-  const started = performance.now();
-  await produceAndSeal(["a"]);
-  assert.ok(performance.now() - started >= 1000);
+  const timers = holdTimers(1);
+  const pause = () => timers().find(({ seconds }) => seconds < 2); // the longer timers are timeouts
+  const sent = produceAndSeal(["a"]);
+  await until(() => pause() || requests.messages?.length > 1);
+  assert.equal(requests.messages.length, 1);
+  pause()!.fire();
+  await sent;
   assert.deepEqual([requests.messages.length, texts(await readAll())], [5, ["a"]]);
 });
 
-test("invalid use and failed requests throw", async (t) => {
-  lengthenTimeouts(t);
+test("invalid use and failed requests throw", async () => {
   const unauthorized = new Client(endpoint, { token: "wrong", sign });
   await assert.rejects(unauthorized.createTopic("rejected"), { code: "unauthorized" });
   assert.equal(requests.rejected.length, 1);
@@ -104,8 +106,7 @@ test("each message of a batch has its own result", async () => {
   assert.deepEqual(messages, [{ ...messages[0], ...fields, id: (await good).id, body: Buffer.of(255, 0) }]);
 });
 
-test("messages and acks are batched", async (t) => {
-  freezeClock(t);
+test("messages and acks are batched", async () => {
   const bodies = Array.from({ length: 12_000 }, (_, n) => `k${n}`);
   faults = { claims: ["gateway"], ack: ["gateway", "lose"] };
   await produceAndSeal(bodies, { ordering: "key" });
@@ -114,8 +115,7 @@ test("messages and acks are batched", async (t) => {
   assert.ok(requests.ack.length < 500);
 });
 
-test("large bodies are sent by reference, in order", async (t) => {
-  freezeClock(t);
+test("large bodies are sent by reference, in order", async () => {
   const bodies = ["k", "k".repeat(33 << 20), ...Array.from({ length: 10 }, (_, n) => `k${n}`.repeat(400_000))];
   faults = { uploads: ["lose"], references: ["lose"], claims: Array(20).fill("by-reference") };
   await produceAndSeal(bodies);
@@ -124,15 +124,20 @@ test("large bodies are sent by reference, in order", async (t) => {
 });
 
 test("a slow handler keeps its claim and blocks no other key", async () => {
-  await produceAndSeal(["a", "b", "c"], { visibility_timeout: 1, ordering: "key" });
+  await produceAndSeal(["a", "b", "c"], { ordering: "key" });
   const done: string[] = [];
-  const handler = async ({ body }: Message): Promise<void> => {
-    const waits = (): boolean => `${body}` === "a" && !(done.includes("c") && requests.extend?.length >= 4);
-    while (waits()) await sleep(10);
-    done.push(`${body}`);
+  const handler = async ({ body, signal }: Message): Promise<void> => {
+    if (`${body}` === "a") {
+      await until(() => done.length === 2);
+      for (let extensions = 1; extensions <= 4; extensions++) {
+        advance(VISIBILITY / 3);
+        await until(() => signal.aborted || requests.extend?.length >= extensions);
+      }
+    }
+    done.push(signal.aborted ? "aborted" : `${body}`);
   };
   await consumer({ handler, concurrency: 3, max_messages: 1 }).run();
-  assert.equal(requests.extend[0].visibility_timeout, 1);
+  assert.deepEqual([done, requests.extend.map((call) => call.visibility_timeout)], [["b", "c", "a"], Array(4).fill(VISIBILITY)]);
 });
 
 test("failures keep the order of a key", async () => {
@@ -154,8 +159,7 @@ test("failures keep the order of a key", async () => {
   assert.ok(Object.values(letter.headers).includes("hopeless"));
 });
 
-test("stop releases unhandled messages, and seek replays", async (t) => {
-  freezeClock(t);
+test("stop releases unhandled messages, and seek replays", async () => {
   await produceAndSeal(["k1", "k2", "k3"]);
   const stopping: Consumer = consumer({ concurrency: 3, handler: () => stopping.stop() });
   await stopping.run();
@@ -205,17 +209,14 @@ async function truncateBeforeRead(_method: string, url: string): Promise<Record<
   return {};
 }
 
-test("messages dropped before the first read are not reported", async (t) => {
-  t.mock.method(performance, "now", () => 0); // the grace period does not end, however slow the machine is
+test("messages dropped before the first read are not reported", async () => {
   await produceAndSeal(["a"]);
   const truncating = new Client(endpoint, { token, sign: truncateBeforeRead });
   assert.deepEqual(await readAll(read(truncating, topic, { on_dropped: assert.ifError })), []);
 });
 
 test("a message that expires while it waits is released unhandled", async (t) => {
-  const realDate = Date.now;
-  t.mock.method(Date, "now", () => realDate() - 86_400_000); // the local clock is wrong
-  const advance = freezeClock(t);
+  skewDate(t, -86_400);
   const config = { visibility_timeout: 43_200 };
   await client.createSubscription(topic, "s", config);
   const producer = new Producer(client, topic);
@@ -234,15 +235,13 @@ test("a message that expires while it waits is released unhandled", async (t) =>
 });
 
 test("a reader lets the server decide about messages that seem to have expired", async (t) => {
-  const realDate = Date.now;
-  let clockError = -86_400_000;
-  t.mock.method(Date, "now", () => realDate() + clockError);
+  const setSkew = skewDate(t, -86_400);
   const producer = new Producer(client, topic);
   for (const [body, ttl] of Object.entries({ first: 3600, expired: 3600, "in time": 10_800 })) producer.send(body, { ttl });
   await producer.flush();
   const log = read(client, topic, { on_dropped: () => {} });
   const segment = (await log.next()).value?.id.split("-")[0];
-  clockError += 7_200_000;
+  setSkew(-86_400 + 7200);
   // Truncation stands in for the expiry, because the two hours have not passed for the server.
   await new Client(endpoint, { token }).call("POST", `/v1/topics/${topic}/truncate`, { before: `${segment}-2` });
   assert.deepEqual(texts(await readAll(log)), ["in time"]);
@@ -252,7 +251,7 @@ test("a reader with a wrong clock estimate loses nothing", async (t) => {
   const producer = new Producer(client, topic);
   for (const body of "abc") producer.send(body, { ttl: 600 });
   await producer.flush();
-  t.mock.method(client, "serverTime", () => new Date(Date.now() + 3_600_000));
+  t.mock.method(client, "serverTime", () => fromNow(3600));
   assert.deepEqual(texts(await readAll()), ["a", "b", "c"]);
 });
 

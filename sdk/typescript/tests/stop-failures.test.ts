@@ -98,7 +98,7 @@ test("a failure just before a stop does not count, and needs no slot meanwhile",
   assert.deepEqual(releasesIn(await pass(0.375)), [uncounted("a", "Error: the child was killed")]);
 });
 
-test("a last attempt that fails because of a stop is no dead letter, and its handler sees the stop", { timeout: 60_000 }, async () => {
+test("a last attempt that fails because of a stop is no dead letter, and its handler sees the stop", async () => {
   const { client, topic, producer, consumer } = await setUp({ max_deliveries: 1, dead_letter_topic: (await setUp()).topic });
   await producer.send("a");
   const seen: unknown[] = [];

@@ -1,31 +1,18 @@
 // Stopping a consumer, also while the server is away or a handler hangs.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { Client, type Consumer, type Message } from "spillway-mq";
-import { freezeClock, type Intercept, proxy, setUp, token, until } from "./support.js";
+import { advance, heldTimer, runIntervals } from "./clock.js";
+import { fireTimer, type Intercept, proxy, setUp, token, until } from "./support.js";
 
 const hang: Intercept = () => {};
 const disconnect: Intercept = (_request, response) => response.destroy();
-// A consumer that used this retry period after a stop would exceed the time limit of its test.
+// A consumer that used this retry period after a stop would hang its test.
 const patient = { token, retry_for: 600 };
-const limit = { timeout: 120_000 };
 
-/** Keeps the timers of a stop from firing by themselves, and returns their callbacks by their delay in seconds. */
-function holdStopTimers(t: TestContext): Map<number, () => void> {
-  const [held, realTimeout] = [new Map<number, () => void>(), setTimeout];
-  t.mock.method(globalThis, "setTimeout", (run: () => void, delay: number, ...args: []) => {
-    if (delay === 3000) return realTimeout(run, 0); // the minimum time for acks after the last claim request
-    if (delay !== 5000 && delay !== 10_000) return realTimeout(run, delay >= 8000 ? 600_000 : delay, ...args);
-    held.set(delay / 1000, run);
-    return realTimeout(run, 600_000);
-  });
-  return held;
-}
-
-test("a stop ends its long poll, and repeats that request if it overtakes the poll", limit, async (t) => {
+test("a stop ends its long poll, and repeats that request if it overtakes the poll", async (t) => {
   const { consumer, warnings } = await setUp();
-  holdStopTimers(t);
   const ended: unknown[] = [];
   let pollId: unknown;
   const url = await proxy(t, async (request, response, forward) => {
@@ -44,10 +31,9 @@ test("a stop ends its long poll, and repeats that request if it overtakes the po
   assert.deepEqual([ended.slice(0, 2), warnings], [[pollId, pollId], []]);
 });
 
-test("with a server that cannot end a poll, a stop releases what the poll returns", limit, async (t) => {
+test("with a server that cannot end a poll, a stop releases what the poll returns", async (t) => {
   const { client, topic, producer, consumer, warnings } = await setUp();
   await producer.send("a");
-  holdStopTimers(t);
   let rejected = 0;
   const url = await proxy(t, async (request, response, forward) => {
     if (request.method === "DELETE") return response.writeHead(404).end(() => rejected++);
@@ -63,8 +49,7 @@ test("with a server that cannot end a poll, a stop releases what the poll return
   assert.deepEqual([messages.map(({ attempt }) => attempt), rejected, warnings], [[1], 1, []]);
 });
 
-test("drain_timeout releases the message of a cancelled handler uncounted, and leaves that of a hung one claimed", limit, async (t) => {
-  const advance = freezeClock(t);
+test("drain_timeout releases the message of a cancelled handler uncounted, and leaves that of a hung one claimed", async () => {
   const { producer, consumer, requests, warnings } = await setUp();
   await Promise.all([producer.send("returns"), producer.send("hangs")]);
   const failures: unknown[] = [];
@@ -80,15 +65,16 @@ test("drain_timeout releases the message of a cancelled handler uncounted, and l
   assert.equal(worker.health().state, "stopping");
   await until(() => requests.release.length > 0);
   advance(6); // while the consumer runs, this would fail the attempt of a cancelled handler
+  runIntervals();
+  await fireTimer(1); // the time that a cancelled handler has to return
   await running;
   assert.deepEqual(requests.release.map(({ receipts, ...fields }) => [receipts.length, fields]), [[1, { reason: "interrupted by a stop", delay: 0, count_delivery: false }]]);
   assert.deepEqual(warnings.map(({ code, details }) => [code, details.count]), [["drain_timeout", 2], ["unsettled", 1]]);
   assert.deepEqual([failures, requests.ack, worker.health().state], [[], [], "stopped"]);
 });
 
-test("a stop ends the startup, whose first failure is reported with the address", limit, async (t) => {
+test("a stop ends the startup, whose first failure is reported with the address", async (t) => {
   const { consumer, warnings } = await setUp();
-  holdStopTimers(t);
   for (const outage of [disconnect, hang]) {
     let attempts = 0;
     const url = await proxy(t, (...args) => (attempts++, outage(...args)));
@@ -101,9 +87,7 @@ test("a stop ends the startup, whose first failure is reported with the address"
   }
 });
 
-test("with a drain_timeout, acks and releases share one deadline, which starts when the handlers have finished", limit, async (t) => {
-  freezeClock(t);
-  const timers = holdStopTimers(t);
+test("with a drain_timeout, acks and releases share one deadline, which starts when the handlers have finished", async (t) => {
   for (const outage of [disconnect, hang]) {
     const { producer, consumer, warnings } = await setUp({ ordering: "key" });
     for (const body of ["x warm-up", "y warm-up", "a ok", "b fails", "b waits", "c waits"]) producer.send(body, { key: body[0] });
@@ -120,42 +104,38 @@ test("with a drain_timeout, acks and releases share one deadline, which starts w
       await until(() => started === 2);
       worker.stop();
       if (`${body}` === "b fails") throw new Error("x");
-      await until(() => attempts > 0 || timers.has(10)); // the other message is being released
-      assert.ok(!timers.has(10));
+      await until(() => attempts > 0 || heldTimer(10)); // the other message is being released
+      assert.ok(!heldTimer(10));
     };
-    timers.clear();
     const failures: unknown[] = [];
     const on_failure = (error: unknown): unknown => failures.push(`${error}`);
     const worker: Consumer = consumer({ handler, concurrency: 2, on_failure, drain_timeout: 600 }, new Client(url, patient));
     const running = worker.run();
-    await until(() => timers.has(10));
-    timers.get(10)!();
+    await fireTimer(10);
+    await fireTimer(3); // the minimum time for acks after the last claim request
     await running;
     assert.deepEqual([failures, warnings.map(({ code, details }) => [code, details.count])], [["Error: x"], [["unsettled", 4]]]);
   }
 });
 
-test("a stop cancels a claim request that hangs, and resends its acks", limit, async (t) => {
+test("a stop cancels a claim request that hangs, and resends its acks", async (t) => {
   const { client, topic, producer, consumer, warnings } = await setUp();
   await producer.send("a");
-  const timers = holdStopTimers(t);
   let claims = 0;
   const url = await proxy(t, (request, _response, forward) => (request.url?.endsWith("/claims") && ++claims > 1) || forward());
   const worker = consumer({ handler: () => {} }, new Client(url, patient));
   const running = worker.run();
   await until(() => claims > 1);
   worker.stop();
-  await until(() => timers.has(5));
-  timers.get(5)!();
+  await fireTimer(5);
   await running;
   const { status } = await client.getSubscription(topic, "s");
   assert.deepEqual([status.in_flight, status.ready, warnings], [0, 0, []]);
 });
 
-test("a stop cancels a download, and releases its message unhandled", limit, async (t) => {
+test("a stop cancels a download, and releases its message unhandled", async (t) => {
   const { producer, consumer, warnings, client, topic } = await setUp();
   await producer.send(Buffer.alloc(2 << 20));
-  holdStopTimers(t);
   const url = await proxy(t, (request, _response, forward) => {
     if (request.url?.endsWith("/claims")) request.headers["x-fault"] = "by-reference";
     return request.headers.range ? worker.stop() : forward();
@@ -165,10 +145,9 @@ test("a stop cancels a download, and releases its message unhandled", limit, asy
   assert.deepEqual([(await client.getSubscription(topic, "s")).status.ready, warnings], [1, []]);
 });
 
-test("by default, an outage is logged in one line", limit, async (t) => {
+test("by default, an outage is logged in one line", async (t) => {
   const { consumer } = await setUp();
   const logged = t.mock.method(console, "warn", () => {});
-  t.mock.method(performance, "now", () => 0);
   let claims = 0;
   const url = await proxy(t, (request, response, forward) => {
     if (request.method === "GET") return forward();

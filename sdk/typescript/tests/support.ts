@@ -1,17 +1,48 @@
-// What the tests share: a new topic for each test, a record of requests, and proxies in front of the server.
+// What the tests share: a new topic and clock for each test, a record of requests, and proxies in front of the server.
 import { execFileSync } from "node:child_process";
-import { once } from "node:events";
+import { EventEmitter, once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import http, { type IncomingMessage, type ServerResponse } from "node:http";
 import https from "node:https";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { finished } from "node:stream";
-import type { TestContext } from "node:test";
+import { beforeEach, type TestContext } from "node:test";
+// oxlint-disable-next-line no-restricted-imports -- it paces the checks of a condition, and ends a hang
 import { setTimeout as sleep } from "node:timers/promises";
+import threads from "node:worker_threads";
 import { Client, type ClientOptions, Consumer, type ConsumerOptions, Producer, read, type SubscriptionConfig } from "spillway-mq";
+import { advance, heldTimer, resetClock } from "./clock.js";
 
 export const { SPILLWAY_ENDPOINT: endpoint = "", SPILLWAY_TOKEN: token } = process.env;
+
+/** The visibility timeout of the tests' subscriptions, in seconds. It exceeds HANG_LIMIT, so no claim expires by accident. */
+export const VISIBILITY = 600;
+/** The seconds after which a test counts as hung. Tests have no other time limit. */
+const HANG_LIMIT = 300;
+
+// The thread that keeps claims has a real clock, and starting it costs more than most tests. blocking.test.ts runs the real one.
+Object.assign(threads, {
+  Worker: class extends EventEmitter {
+    postMessage(): void {}
+    unref(): void {}
+    terminate(): void {}
+  },
+});
+
+let watchdog = new AbortController();
+
+beforeEach(({ name }) => {
+  resetClock();
+  watchdog.abort();
+  watchdog = new AbortController();
+  // The runner's own timeout would leave the test's consumers running, and with them the process.
+  const exit = (): void => {
+    console.error(`the test "${name}" has not ended after ${HANG_LIMIT} s`);
+    process.exit(1);
+  };
+  sleep(1000 * HANG_LIMIT, undefined, { signal: watchdog.signal, ref: false }).then(exit, () => {});
+});
 
 export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
   const all = [];
@@ -19,46 +50,66 @@ export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
   return all;
 }
 
+/** Waits for a condition. An asynchronous one costs a request, so it is checked less and less often. */
 export async function until(condition: () => unknown): Promise<void> {
-  while (!(await condition())) await sleep(5);
+  for (let pause = 5; ; ) {
+    const result = condition();
+    if (await result) return;
+    await sleep(pause);
+    if (result instanceof Promise) pause = Math.min(1.5 * pause, 50);
+  }
 }
 
-/** Lengthens the SDK's timeouts for one test, so that a server on a busy machine is not considered to be away. */
-export function lengthenTimeouts(t: TestContext): void {
-  const realTimeout = setTimeout;
-  t.mock.method(globalThis, "setTimeout", (run: (...args: unknown[]) => void, delay: number, ...args: unknown[]) =>
-    realTimeout(run, delay >= 1000 ? 60 * delay : delay, ...args),
-  );
+/** Waits until the SDK has started a held timer of exactly `seconds`, and fires it. */
+export async function fireTimer(seconds: number): Promise<void> {
+  await until(() => heldTimer(seconds));
+  heldTimer(seconds)!.fire();
 }
 
-/** Stops the monotonic clock for one test, and returns a function that advances it. Timers keep running. */
-export function freezeClock(t: TestContext): (seconds: number) => void {
-  let now = 0;
-  performance.now = () => now; // t.mock would record every call
-  t.after(() => Reflect.deleteProperty(performance, "now"));
-  return (seconds) => void (now += 1000 * seconds);
+/** Makes the time of day wrong for one test, and returns a function that changes the error. */
+export function skewDate(t: TestContext, seconds: number): (seconds: number) => void {
+  t.mock.method(Date, "now", () => new Date().getTime() + 1000 * seconds);
+  return (changed) => void (seconds = changed);
 }
 
-/** Keeps the timers of at least `seconds` from firing by themselves, and returns a function that lists the pending ones. */
-export function holdTimers(t: TestContext, seconds: number): () => { seconds: number; fire: () => void }[] {
-  const [realSet, realClear] = [setTimeout, clearTimeout];
-  const held = new Map<NodeJS.Timeout, { seconds: number; fire: () => void }>();
-  t.mock.method(globalThis, "setTimeout", (run: () => void, delay: number, ...args: []) => {
-    // The timers of fetch itself keep running.
-    if (!(delay >= 1000 * seconds) || new Error().stack?.includes("undici")) return realSet(run, delay, ...args);
-    const timer = realSet(run, 600_000).unref();
-    const fire = (): void => {
-      clearTimeout(timer);
-      run();
-    };
-    held.set(timer, { seconds: Math.round(delay / 10) / 100, fire });
-    return timer;
-  });
-  t.mock.method(globalThis, "clearTimeout", (timer: NodeJS.Timeout) => {
-    held.delete(timer);
-    realClear(timer);
-  });
-  return () => [...held.values()];
+/**
+ * Returns a `fetch` for a client. `receipts` has those of the claims and starts that it has seen, and `open` the URLs of the
+ * requests without a response. A response waits for `beforeReturn`.
+ */
+export function watchRequests(beforeReturn?: () => unknown) {
+  const receipts: string[] = [];
+  const open: string[] = [];
+  const watching = async (url: string, init: RequestInit): Promise<Response> => {
+    open.push(url);
+    try {
+      const response = await fetch(url, init);
+      if (/\/(claims|extend)$/.test(url)) {
+        const { messages, results = [] } = (await response.clone().json()) as Record<string, { receipt?: string }[] | undefined>;
+        receipts.push(...(messages ?? results).flatMap(({ receipt }) => receipt ?? []));
+      }
+      await beforeReturn?.();
+      return response;
+    } finally {
+      open.splice(open.indexOf(url), 1);
+    }
+  };
+  return { fetch: watching, receipts, open };
+}
+
+/**
+ * Lets a handler outlast its claim, as if its process were suspended. `suspend` returns once the server has delivered the message again to
+ * the poll of a consumer with this `fetch`. The consumer reads that response only in a later turn of the event loop.
+ */
+export function suspension() {
+  const resumed = Promise.withResolvers<void>();
+  const { fetch, receipts } = watchRequests(() => receipts.length > 1 && resumed.promise);
+  const suspend = async (expire: (...receipts: string[]) => Promise<unknown>): Promise<void> => {
+    await expire(receipts[0]);
+    await until(() => receipts.length > 1);
+    advance(VISIBILITY + 1);
+    setImmediate(resumed.resolve);
+  };
+  return { fetch, suspend };
 }
 
 /** Creates a topic with the subscription "s". `requests` has the bodies that `client` sends, by the last element of the path. */
@@ -72,14 +123,17 @@ export async function setUp(config: SubscriptionConfig = {}, clientOptions: Clie
   };
   const [client, topic, warnings] = [new Client(endpoint, { token, sign, ...clientOptions }), crypto.randomUUID(), [] as any[]];
   await client.createTopic(topic);
-  await client.createSubscription(topic, "s", { visibility_timeout: 600, ...config });
+  await client.createSubscription(topic, "s", { visibility_timeout: VISIBILITY, ...config });
   const producer = new Producer(client, topic);
   /** Flushes the producer and seals the topic, so that consumers finish. */
   const seal = (): Promise<unknown> => producer.flush().then(() => client.call("POST", `/v1/topics/${topic}/seal`));
   const consumer = <T>(options: ConsumerOptions<T>, through = client): Consumer<T> =>
     new Consumer(through, topic, "s", { wait: 0.1, warn: (error) => warnings.push(error), ...options });
   const bodies = async (): Promise<string[]> => (await collect(read(client, topic))).map((message) => `${message.body}`);
-  return { client, topic, producer, seal, consumer, bodies, requests, faults, warnings };
+  /** Makes claims expire on the server in a second, the least that it allows. `requests` does not list this. */
+  const expire = (...receipts: string[]): Promise<unknown> =>
+    new Client(endpoint, { token }).call("POST", `/v1/topics/${topic}/subscriptions/s/extend`, { receipts, visibility_timeout: 1 });
+  return { client, topic, producer, seal, consumer, bodies, expire, requests, faults, warnings };
 }
 
 type Forward = (edit?: (upstream: IncomingMessage) => unknown) => void;

@@ -11,7 +11,6 @@ import { makeMessage, runHandler } from "spillway-mq/testing";
 import { endpoint, setUp, until } from "./support.js";
 import { eventOf } from "./trigger-support.js";
 
-const LIMIT = { timeout: 60_000 };
 const { judgeSpace } = createRequire(createRequire(import.meta.url).resolve("spillway-mq"))("./temporary-space.js");
 const { cases } = JSON.parse(readFileSync(join(dirname(process.env.CONSUMER_RULES!), "temporary-space.json"), "utf8"));
 
@@ -41,7 +40,7 @@ async function failWrites(t: TestContext, code: string, free: number): Promise<v
 
 const wrapping = (message: Message): Promise<unknown> => message.file().catch(() => Promise.reject(new Error("conversion failed")));
 
-test("an unusable folder ends the consumer, and costs the job nothing, even if the handler hides the error", LIMIT, async (t) => {
+test("an unusable folder ends the consumer, and costs the job nothing, even if the handler hides the error", async (t) => {
   const folder = useFolder(t, "missing");
   const { client, topic, producer, consumer } = await setUp({ max_deliveries: 1, dead_letter_topic: (await setUp()).topic });
   await producer.send("a");
@@ -52,7 +51,7 @@ test("an unusable folder ends the consumer, and costs the job nothing, even if t
   await assert.rejects(runHandler(wrapping, makeMessage()), isNamed);
 });
 
-test("a handler that does without its file succeeds", LIMIT, async (t) => {
+test("a handler that does without its file succeeds", async (t) => {
   useFolder(t, "missing");
   const { producer, seal, consumer, requests } = await setUp();
   producer.send("a");
@@ -79,7 +78,7 @@ for (const code of ["ENOSPC", "EFBIG"]) {
   });
 }
 
-test("a body that fits once the worker's other files are gone is given back, and the worker goes on", LIMIT, async (t) => {
+test("a body that fits once the worker's other files are gone is given back, and the worker goes on", async (t) => {
   useFolder(t);
   await failWrites(t, "ENOSPC", 5);
   const { producer, consumer, requests } = await setUp();

@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Client, Producer } from "spillway-mq";
-import { proxy, token } from "./support.js";
+import { holdTimers } from "./clock.js";
+import { proxy, token, until } from "./support.js";
 
 type Reply = [status: number, headers: Record<string, number>, body: object];
 
@@ -10,12 +11,12 @@ const throttled = { error: { code: "throttled", message: "wait", retryable: true
 const refusal = (seconds: number): Reply => [429, { "retry-after": seconds }, throttled];
 const partial = (...results: object[]): Reply => [200, {}, { results }];
 
-/** Creates a topic whose first sends get `replies`. `attempts` has the time of each send. */
+/** Creates a topic whose first sends get `replies`. `attempts` has the URL of each send. */
 async function script(t: TestContext, ...replies: Reply[]) {
-  const attempts: number[] = [];
+  const attempts: string[] = [];
   const url = await proxy(t, (request, response, forward) => {
     if (!/\/(messages|references|named)(\?|$)/.test(request.url!)) return forward();
-    attempts.push(performance.now());
+    attempts.push(request.url!);
     const reply = replies.shift();
     if (!reply) return forward();
     const [status, headers, body] = reply;
@@ -34,17 +35,19 @@ const sends: Record<string, (client: Client, topic: string) => Promise<unknown>>
   replace: (client, topic) => client.replaceNamed(topic, "name", "a", { delay: 60 }),
 };
 
-test("a throttled send waits for Retry-After", { concurrency: true }, async (parent) => {
-  const cases = Object.entries(sends).map(([name, send]) =>
-    parent.test(name, async (t) => {
-      const { client, topic, attempts } = await script(t, refusal(1));
-      await send(client, topic);
-      assert.equal(attempts.length, 2);
-      assert.ok(attempts[1] - attempts[0] >= 1000);
-    }),
-  );
-  await Promise.all(cases);
-});
+for (const [name, send] of Object.entries(sends)) {
+  test(`a throttled send waits for Retry-After: ${name}`, async (t) => {
+    const { client, topic, attempts } = await script(t, refusal(7));
+    const timers = holdTimers(7);
+    const pause = () => timers().find(({ seconds }) => seconds < 8); // the longer timers are timeouts
+    const sent = send(client, topic);
+    await until(() => pause() || attempts.length > 1);
+    assert.equal(attempts.length, 1);
+    pause()!.fire();
+    await sent;
+    assert.equal(attempts.length, 2);
+  });
+}
 
 for (const [name, second, want] of [
   ["retries are refused", refusal(0), ["a", "throttled"]],

@@ -2,8 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client, Producer, read } from "spillway-mq";
+import { endpoint, token } from "./support.js";
 
-const client = new Client(process.env.SPILLWAY_ENDPOINT, { token: process.env.SPILLWAY_TOKEN });
+const client = new Client(endpoint, { token });
 
 type TimeName = `${string}_at` | "at" | "before" | "from" | "since" | "start" | "until";
 /** The names of the fields of T, at any depth, that are times but take no Date. */

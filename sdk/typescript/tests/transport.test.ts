@@ -1,6 +1,7 @@
 // How requests travel in Node.js: encodings, broken connections, and the application's own fetch or dispatcher.
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
+import channels from "node:diagnostics_channel";
 import { once } from "node:events";
 import http from "node:http";
 import http2 from "node:http2";
@@ -12,7 +13,8 @@ import { promisify } from "node:util";
 import zlib from "node:zlib";
 import { Client, type ClientOptions, TooLargeError } from "spillway-mq";
 import { Agent, getGlobalDispatcher, type Dispatcher, MockAgent, ProxyAgent, setGlobalDispatcher } from "undici";
-import { certificate, holdTimers, type Intercept, proxy, setUp } from "./support.js";
+import { holdTimers } from "./clock.js";
+import { certificate, type Intercept, proxy, setUp } from "./support.js";
 import { onePiece } from "./transfer-support.js";
 
 const post = (url: string, options: ClientOptions = {}, text = "é"): Promise<any> =>
@@ -105,7 +107,7 @@ for (const [name, trust] of Object.entries(TRUSTING)) {
     const options = trust(t, cert) ?? {};
     await post(url, options);
     await setImmediate(); // the connection returns to its pool
-    const timers = holdTimers(t, 40);
+    const timers = holdTimers(40);
     goSilent(() => timers()[0]?.fire());
     await assert.rejects(post(url, options), /timed out/);
     assert.deepEqual(await post(url, options), {});
@@ -116,10 +118,14 @@ test("an abort closes the connection, before and during the response", async (t)
   for (const hasBegun of [false, true]) {
     const controller = new AbortController();
     let closed: Promise<unknown> | undefined;
+    const abort = (): void => controller.abort(new Error("enough"));
+    const abortAfterHeaders = (): void => void setImmediate().then(abort);
+    channels.subscribe("undici:request:headers", abortAfterHeaders);
+    t.after(() => channels.unsubscribe("undici:request:headers", abortAfterHeaders));
     const url = await proxy(t, (_request, response) => {
       closed = once(response, "close");
-      if (hasBegun) response.write("{", () => setTimeout(() => controller.abort(new Error("enough")), 20));
-      else controller.abort(new Error("enough"));
+      if (hasBegun) response.write("{");
+      else abort();
     });
     await assert.rejects(new Client(url).call("POST", "/", {}, controller.signal), /enough/);
     await closed;

@@ -5,10 +5,13 @@ import http from "node:http";
 import type { AddressInfo } from "node:net";
 import { json } from "node:stream/consumers";
 import type { TestContext } from "node:test";
-import { type BatchResponse, type Message, read, type SubscriptionConfig, type TriggerConfig } from "spillway-mq";
+import { type BatchResponse, type ClientOptions, type Message, read, type SubscriptionConfig, type TriggerConfig } from "spillway-mq";
+import { fromNow } from "./clock.js";
 import { collect, setUp, until } from "./support.js";
 
 export const SECRET = `whsec_${Buffer.alloc(32, 1).toString("base64")}`;
+/** In seconds. No call of a trigger times out by accident. */
+export const CALL_TIMEOUT = 600;
 export const ASYNC: TriggerConfig = { mode: "async", job_timeout: 600 };
 
 export type Event = { Records: Record<string, any>[] };
@@ -23,9 +26,9 @@ export async function serve(t: TestContext, listener: http.RequestListener): Pro
 }
 
 /** Creates a topic whose subscription has a dead-letter topic. `options` make a target use the client that records its requests. */
-export async function setUpTrigger(t: TestContext, config: SubscriptionConfig = {}, subscription = "s") {
+export async function setUpTrigger(t: TestContext, config: SubscriptionConfig = {}, subscription = "s", clientOptions: ClientOptions = {}) {
   const dead = await setUp();
-  const fixture = await setUp({ dead_letter_topic: dead.topic, max_deliveries: 5, ...config });
+  const fixture = await setUp({ dead_letter_topic: dead.topic, max_deliveries: 5, ...config }, clientOptions);
   const { client, topic, producer, warnings } = fixture;
   if (subscription !== "s") await client.createSubscription(topic, subscription, config);
   const failures: unknown[] = [];
@@ -35,7 +38,7 @@ export async function setUpTrigger(t: TestContext, config: SubscriptionConfig = 
   const attach = async (listener: http.RequestListener, trigger: TriggerConfig = {}): Promise<void> => {
     await producer.flush();
     t.after(() => client.deleteTrigger(topic, subscription));
-    await client.setTrigger(topic, subscription, { webhook: { url: await serve(t, listener), secret: SECRET }, ...trigger });
+    await client.setTrigger(topic, subscription, { webhook: { url: await serve(t, listener), secret: SECRET }, timeout: CALL_TIMEOUT, ...trigger });
   };
 
   /** Stands in for Lambda's queue of events: it accepts jobs, and the returned function waits for the next event. */
@@ -87,7 +90,7 @@ export function eventOf(...records: Record<string, any>[]): Event {
 /** Returns a POST request with the signature that a trigger would add. `age` is in seconds. */
 export function signed(event: unknown, { secret = SECRET, age = 0 } = {}): { method: string; body: string; headers: Record<string, string> } {
   const body = typeof event === "string" ? event : JSON.stringify(event);
-  const timestamp = `${Math.floor(Date.now() / 1000) - age}`;
+  const timestamp = `${Math.floor(fromNow(-age).getTime() / 1000)}`;
   const mac = createHmac("sha256", Buffer.from(secret.slice("whsec_".length), "base64")).update(`msg_1.${timestamp}.${body}`);
   const headers = { "webhook-id": "msg_1", "webhook-timestamp": timestamp, "webhook-signature": `v1,${mac.digest("base64")}` };
   return { method: "POST", body, headers };

@@ -5,9 +5,10 @@ import { openAsBlob } from "node:fs";
 import { appendFile, truncate } from "node:fs/promises";
 import { Readable } from "node:stream";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate } from "node:timers/promises";
 import { type Body, type Client, digest, openFile, Producer, read, type UploadedObject } from "spillway-mq";
-import { collect, freezeClock, holdTimers, type Intercept, setUp, until } from "./support.js";
+import { advance, holdTimers } from "./clock.js";
+import { collect, type Intercept, setUp, until } from "./support.js";
 import { disconnect, editResponse, link, MIB, onePiece, s3Error, silence, tempFile, threeParts, web } from "./transfer-support.js";
 
 const PART = `PUT ${8 * MIB}`;
@@ -81,8 +82,7 @@ test("only the failed part is sent again", async (t) => {
 
 test("a silent attempt is aborted, and the wait for a response doubles", async (t) => {
   const { topic } = await setUp();
-  freezeClock(t);
-  const timers = holdTimers(t, 100);
+  const timers = holdTimers(100);
   const { client, transfers } = await link(t, (n) => n < 3 && silence, { stall_timeout: 100 });
   const uploaded = client.upload(topic, "a");
   for (const [i, seconds] of [100, 200].entries()) {
@@ -93,10 +93,10 @@ test("a silent attempt is aborted, and the wait for a response doubles", async (
   assert.deepEqual([transfers.length, timers()], [3, []]);
 });
 
+const failLate: Intercept = (...exchange) => (advance(61), s3Error(503, "SlowDown")(...exchange));
+
 test("the retry period restarts with progress, and ends without it", async (t) => {
   const { topic } = await setUp();
-  const advance = freezeClock(t);
-  const failLate: Intercept = (...exchange) => (advance(61), s3Error(503, "SlowDown")(...exchange));
   const once = await link(t, (n) => n === 1 && failLate);
   await once.client.upload(topic, "a");
   const always = await link(t, () => failLate);
@@ -216,7 +216,7 @@ test("an upload delays only its own key, and finished references share a request
   await producer.send("c");
   await assert.rejects(producer.send("later failure", { ttl: -1 }));
   await until(() => uploads === 2 && held.length === 1);
-  assert.equal(await Promise.race([earlyFlush, sleep(0, "waiting")]), "waiting");
+  assert.equal(await Promise.race([earlyFlush, setImmediate("waiting")]), "waiting");
   held[0]();
   await Promise.all([earlyFlush, producer.flush()]);
   assert.equal((await collect(read(direct, topic))).map(({ body }) => `${body.subarray(0, 1)}`).join(""), "bc1234");

@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
 import { test, type TestContext } from "node:test";
 import { Client, type JobResult, type SpillwayError, type WaitOptions } from "spillway-mq";
+import { advance } from "./clock.js";
 import { refusal, settle } from "./job-support.js";
-import { freezeClock } from "./support.js";
 
 type Request = { path: string; ids: string[]; wait: number; waited: number; bytes: number; signal: AbortSignal; respond(response: object): Promise<void> };
 
@@ -15,7 +15,6 @@ const idsOf = (requests: Request[]): string[] => requests.map(({ ids }) => ids.j
 
 /** `pass` advances the clock, and returns the requests since its last call. `outcomes` has the state or error code of each wait that has ended. */
 function setUpWaits(t: TestContext) {
-  const moveClock = freezeClock(t);
   t.mock.timers.enable({ apis: ["setTimeout"] });
   const requests: Request[] = [];
   const fetch = (url: string, { signal }: RequestInit): Promise<Response> =>
@@ -36,7 +35,7 @@ function setUpWaits(t: TestContext) {
     );
   const pass = async (milliseconds = 0): Promise<Request[]> => {
     await settle();
-    moveClock(milliseconds / 1000);
+    advance(milliseconds / 1000);
     t.mock.timers.tick(milliseconds);
     await settle();
     return requests.splice(0);

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import { ClaimLostError, Client, type Message, WebhookHandler } from "spillway-mq";
-import { proxy, token, until } from "./support.js";
+import { proxy, token, until, watchRequests } from "./support.js";
 import { ASYNC, eventOf, SECRET, serve, setUpTrigger, signed, untilCancelled } from "./trigger-support.js";
 
 const OTHER_SECRET = `whsec_${Buffer.alloc(24, 2).toString("base64")}`;
@@ -87,20 +87,19 @@ test("a stop waits for running jobs, and refuses new events", async (t) => {
 });
 
 test("a stop excuses its jobs at once, so that a kill costs no attempt", async (t) => {
-  const { client, topic, producer, queueEvents, options, requests } = await setUpTrigger(t, { max_deliveries: 1 });
+  const { fetch, open } = watchRequests();
+  const { producer, queueEvents, options, requests, expire } = await setUpTrigger(t, { max_deliveries: 1 }, "s", { fetch });
   producer.send("a");
   const next = await queueEvents();
   let mayReturn = false;
   const webhook = new WebhookHandler({ ...options, secret: SECRET, handler: () => until(() => mayReturn) });
   await webhook.fetch(post(signed(await next())));
   const stopped = webhook.stop();
-  await until(() => requests.extend.length === 2);
+  await until(() => requests.extend.length === 2 && open.length === 0);
   const { receipts, count_delivery } = requests.extend[1];
   assert.equal(count_delivery, false);
-  // The excuse may overtake one of these requests, which stand in for the rest of the job's timeout.
-  const expiring = setInterval(() => client.call("POST", `/v1/topics/${topic}/subscriptions/s/extend`, { receipts, visibility_timeout: 1 }), 1500);
+  await expire(...receipts);
   assert.equal((await next()).Records[0].attributes.ApproximateReceiveCount, "1");
-  clearInterval(expiring);
   mayReturn = true;
   await stopped;
 });
@@ -121,7 +120,7 @@ test("after drain_timeout, jobs are released without counting the delivery", asy
 });
 
 test("the job of a crashed process is retried after its timeout", async (t) => {
-  const { client, topic, producer, queueEvents, options, drained } = await setUpTrigger(t);
+  const { producer, queueEvents, options, expire, drained } = await setUpTrigger(t);
   producer.send("a");
   const next = await queueEvents();
   const request = signed(await next());
@@ -142,8 +141,7 @@ test("the job of a crashed process is retried after its timeout", async (t) => {
   const attempts: number[] = [];
   const webhook = new WebhookHandler({ ...options, secret: SECRET, handler: ({ attempt }) => attempts.push(attempt) });
   await webhook.fetch(post(request));
-  // This stands in for the rest of the job's timeout. A short one could pass before the process has started.
-  await client.call("POST", `/v1/topics/${topic}/subscriptions/s/extend`, { receipts: [String(receipt)], visibility_timeout: 1 });
+  await expire(String(receipt)); // this stands in for the rest of the job's timeout
   await webhook.fetch(post(signed(await next())));
   await webhook.stop();
   assert.deepEqual(attempts, [2]);

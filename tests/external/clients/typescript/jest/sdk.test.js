@@ -12,7 +12,7 @@ test("produces and consumes", async () => {
   const topic = crypto.randomUUID();
   await expect(client.getTopic(topic)).rejects.toBeInstanceOf(NotFoundError);
   await client.createTopic(topic);
-  await client.createSubscription(topic, "s", { ordering: "key" });
+  await client.createSubscription(topic, "s", { ordering: "key", visibility_timeout: 600 });
   const producer = new Producer(client, topic);
   const bodies = ["a", Buffer.alloc(2), new Uint8Array(3), new Blob(["four"]), Buffer.alloc(2 << 20)];
   for (const body of bodies) producer.send(body, { key: "k" });
