@@ -284,9 +284,9 @@ class Webhook(Target):
             self._batches -= {run}
             if not self._jobs and not self._batches:
                 isolation.members.discard(self._member)
+            for delivery in run.deliveries:  # before `join` returns, whose caller expects the next job to be admitted
+                isolation.release(delivery)
             self._changed.notify_all()
-        for delivery in run.deliveries:
-            isolation.release(delivery)
 
 
 class LoopThread:
