@@ -8,6 +8,7 @@ from trigger_support import Handle, TriggerSupport
 
 from spillway import Job
 from support import Awaited, Reply
+from timing import eventually
 
 
 class JobQueueSupport(TriggerSupport):
@@ -29,9 +30,7 @@ class JobQueueSupport(TriggerSupport):
         return self.queue.worker(self.handler(handler), **{"wait": 0.05, "handle_signals": False} | options)
 
     async def until_status(self, job: Job, **expected: object) -> None:
-        async with asyncio.timeout(60):
-            while not expected.items() <= vars(await Awaited(job).status()).items():
-                await asyncio.sleep(0.02)
+        await eventually(Awaited(job).status, lambda status: expected.items() <= vars(status).items())
 
     def bill_requests(self) -> None:
         """Makes the server look like one on Lambda, where workers do not poll for cancellations."""
@@ -41,6 +40,10 @@ class JobQueueSupport(TriggerSupport):
             return status, headers | {"Spillway-Features": "results, jobs"}, reply
 
         self.proxy.relay = relay
+
+    def check_often(self) -> None:
+        """Makes workers learn of a cancel soon."""
+        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
 
     def delay_reports(self) -> None:
         """Leaves progress to extensions and flushes."""

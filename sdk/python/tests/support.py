@@ -7,19 +7,19 @@ import os
 import socket
 import ssl
 import subprocess
-import time
 import unittest
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing, suppress
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Event, Thread
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
 from spillway import AsyncClient, AsyncConsumer, AsyncProducer, Client, Consumer, Message, Producer, aread, read
+from spillway._consuming.claim_size import MAX_HORIZON
 from spillway._http.exchanges import Request
+from timing import be_patient, consumer_clock, hang, unless_hung, until
 
 ENDPOINT, TOKEN = os.environ["SPILLWAY_ENDPOINT"], os.environ["SPILLWAY_TOKEN"]
 REMOTE_HOST = "spillway.test"  # only the proxies of the tests resolve it, to the loopback address
@@ -28,6 +28,8 @@ Reply = tuple[int, dict[str, str], bytes]
 
 class Proxy(ThreadingHTTPServer):
     """Records requests and passes them to the server, unless `intercept` returns a reply."""
+
+    request_queue_size = 128  # the system drops the connections of a burst beyond this, and retries them after seconds
 
     def __init__(self, tls: ssl.SSLContext | None = None) -> None:
         super().__init__(("127.0.0.1", 0), ProxyHandler)
@@ -127,6 +129,11 @@ def flip_bit(data: bytes) -> bytes:
     return bytes([data[0] ^ 1]) + data[1:]
 
 
+def is_cancelled_unseen(message: Message) -> bool:
+    """Checks for a cancellation, without the SDK noticing that the handler knows of it."""
+    return vars(message).get("_cancelled") is not None and Event.is_set(message.cancelled)
+
+
 class Awaited:
     """Makes every method of a client or producer awaitable. Those of the threaded flavor run in a thread."""
 
@@ -150,8 +157,8 @@ class HangingHandler:
     async def __call__(self, message: Message) -> None:
         self.messages.append(message)
         while not self.resume.is_set():
-            with suppress(asyncio.CancelledError):
-                await asyncio.sleep(0.002)
+            with suppress(asyncio.CancelledError, TimeoutError):
+                await until(self.resume.is_set)
 
 
 class Flavor(unittest.IsolatedAsyncioTestCase):
@@ -161,7 +168,7 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
 
     async def asyncSetUp(self) -> None:
         asyncio.get_running_loop().set_debug(False)
-        self.enterContext(patch("spillway._api.base.PROBE_TIMEOUT", 60))  # a slow probe would count as a failed address
+        be_patient(self)
         self.proxy = self.new_proxy()
         self.client = self.connect(self.proxy.url)
         self.admin, self.topic = Awaited(self.client), self.id()
@@ -203,19 +210,17 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
     def assume_fast_handlers(self) -> None:
         """Makes consumers claim `max_messages` from the start and keep them, however slow the machine is."""
         self.enterContext(patch("spillway._consuming.claim_size.ClaimSizer.lookahead", return_value=10_000))
-        self.enterContext(patch("spillway._consuming.claim_size.MAX_HORIZON", 600))
 
-    def inject_clock(self) -> Callable[[float], None]:
+    def keep_horizon(self) -> None:
+        """Restores the time for which consumers claim ahead. The test needs a frozen clock, or it depends on speed."""
+        self.enterContext(patch("spillway._consuming.claim_size.MAX_HORIZON", MAX_HORIZON))
+
+    def inject_clock(self, *, frozen: bool = False) -> Callable[[float], None]:
         """Returns a function that advances the clock of consumers, but not that of the server."""
-        skipped: list[float] = []
-        clock = SimpleNamespace(monotonic=lambda: time.monotonic() + sum(skipped), sleep=time.sleep)
-        self.enterContext(patch.multiple("spillway._consuming.dispatch", time=clock, MAX_CHECK_INTERVAL=0.005))
-        self.enterContext(patch.multiple("spillway._consuming.claims", time=clock, MAX_EXTEND_TICK=0.005))
-        self.enterContext(patch("spillway._consuming.settler.time", clock))
-        return skipped.append
+        return consumer_clock(self, frozen=frozen).advance
 
     def record_timeouts(self) -> dict[str, list[float]]:
-        """Returns the timeouts of the following requests, by the last element of the path."""
+        """Returns the timeouts that the SDK gives the following requests, by the last element of the path."""
         timeouts: dict[str, list[float]] = {}
         split_url = Request.split_url
 
@@ -244,20 +249,19 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
             yield consumer
         finally:
             consumer.stop()
-            await asyncio.wait_for(task, 60)
+            await unless_hung(task)
 
     async def consume(self, handler: Callable[[Message], Awaitable[object]], **options: Any) -> None:  # noqa: ANN401
-        await Awaited(self.consumer(handler, **options)).run()
+        consumer = self.consumer(handler, **options)
+        self.addCleanup(consumer.stop)  # a thread goes on after a hang
+        await unless_hung(Awaited(consumer).run())
 
     async def read_all(self, topic: str = "") -> list[Message]:
         if self.threaded:
             return await asyncio.to_thread(lambda: list(read(self.client, topic or self.topic)))
         return [message async for message in aread(self.client, topic or self.topic)]
 
-    async def until(self, condition: Callable[[], object]) -> None:
-        async with asyncio.timeout(60):
-            while not condition():
-                await asyncio.sleep(0.002)
+    until = staticmethod(until)
 
     async def until_cancelled(self, message: Message) -> None:
         """Waits as a handler would that ignores its cancellation."""
@@ -265,7 +269,7 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
             await self.until(message.cancelled.is_set)
             return
         with self.assertRaises(asyncio.CancelledError):
-            await asyncio.sleep(60)
+            await hang()
         self.assertTrue(message.cancelled.is_set())
 
 

@@ -4,7 +4,6 @@ import asyncio
 import multiprocessing
 import os
 import signal
-import time
 from concurrent.futures import BrokenExecutor, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
@@ -15,6 +14,9 @@ from trigger_support import batch_event
 
 from spillway import AsyncPriorityConsumer, BrokenPoolError, Job, Message, PriorityConsumer, Source, SourceError
 from support import Awaited, both_flavors
+from timing import give_faults_time, unless_hung
+
+SPAWN = multiprocessing.get_context("spawn")
 
 
 class Panic(BaseException):
@@ -31,7 +33,7 @@ class BrokenPools(JobQueueSupport):
         self.enterContext(patch.dict("spillway._handling.troubles._unknown_pool", clear=True))
 
     def new_pool(self) -> ProcessPoolExecutor:
-        return self.enterContext(ProcessPoolExecutor(2, multiprocessing.get_context("spawn")))
+        return self.enterContext(ProcessPoolExecutor(2, SPAWN))
 
     async def broken_pool(self) -> ProcessPoolExecutor:
         pool = self.new_pool()
@@ -46,7 +48,7 @@ class BrokenPools(JobQueueSupport):
     async def run_until_broken(self, consumer: Any) -> Any:  # noqa: ANN401
         self.addCleanup(consumer.stop)
         with self.assertLogs("spillway"), self.assertRaises((BrokenPoolError, SourceError)) as raised:
-            await asyncio.wait_for(Awaited(consumer).run(), 90)
+            await unless_hung(Awaited(consumer).run())
         return raised.exception
 
     async def test_only_the_job_that_crashes_the_pool_becomes_a_dead_letter(self) -> None:
@@ -60,12 +62,13 @@ class BrokenPools(JobQueueSupport):
                 await self.until(lambda: ("neighbour", 1) in started)
                 await crash(pool)
             if (message.text(), message.attempt) == ("neighbour", 1):
-                await asyncio.wrap_future(pool.submit(time.sleep, 600))
+                await asyncio.wrap_future(pool.submit(signal.pause))
             return "done"
 
-        pool = self.new_pool()
         # A pool can miss the death of a process that it has started since its last result, so both start beforehand.
-        await asyncio.gather(*[asyncio.wrap_future(pool.submit(time.sleep, 0.1)) for _ in range(2)])
+        both_started = SPAWN.Barrier(2)
+        pool = self.enterContext(ProcessPoolExecutor(2, SPAWN, initializer=both_started.wait))
+        await asyncio.gather(*[asyncio.wrap_future(pool.submit(os.getpid)) for _ in range(2)])
         error = await self.run_until_broken(self.consumer(handle, concurrency=2))
         self.assertIsInstance(error.__cause__, BrokenExecutor)
         self.assertEqual(
@@ -93,7 +96,7 @@ class BrokenPools(JobQueueSupport):
 
         async def handle(message: Message) -> None:
             if message.text() == "later":
-                await asyncio.sleep(0.05)  # how soon it is refused does not matter
+                await give_faults_time()  # how soon it is refused does not matter
                 pool.submit(os.getpid)
             try:
                 await crash(pool)

@@ -4,13 +4,15 @@ import asyncio
 import pickle
 import unittest
 from collections.abc import Awaitable, Callable
-from threading import Timer
+from threading import Thread
 
 from job_queue_support import JobQueueSupport
 
+from patience import HANG
 from spillway import Client, Job, Message, SpillwayError
 from spillway.testing import cancel_job, make_message, run_handler
 from support import ENDPOINT, TOKEN, Awaited, both_flavors
+from timing import be_patient, block_until
 
 
 class Messages(unittest.TestCase):
@@ -31,11 +33,17 @@ class Messages(unittest.TestCase):
         self.assertEqual(len({make_message(key=key).key_text for key in keys}), len(keys))
 
     def test_cancel_job_ends_a_wait_under_run_handler(self) -> None:
-        job = self.enterContext(Client(ENDPOINT, token=TOKEN)).job_queue(self.id()).submit("never runs")
+        be_patient(self)
+        client = self.enterContext(Client(ENDPOINT, token=TOKEN))
+        job = client.job_queue(self.id()).submit("never runs")
+
+        def cancel_during_the_wait(message: Message) -> None:
+            block_until(client._runtime.local)
+            cancel_job(message)
 
         def handle(message: Message) -> None:
-            Timer(0.05, cancel_job, [message]).start()
-            job.result(timeout=30)
+            Thread(target=cancel_during_the_wait, args=[message]).start()
+            job.result(timeout=HANG)
 
         self.assertEqual(run_handler(handle, make_message()).error.code, "canceled")
         with self.assertRaises(TimeoutError):  # the cancellation does not outlast the handler
@@ -48,7 +56,8 @@ class Waits(JobQueueSupport):
         await self.open()
         child = await self.submit("child", delay=600)
         parent, errors = await self.submit("parent"), []
-        waiting = []
+        advance, waiting = self.inject_clock(), []
+        self.check_often()
 
         async def watch() -> None:
             try:
@@ -61,9 +70,11 @@ class Waits(JobQueueSupport):
             await asyncio.shield(watch())
 
         self.enterContext(self.assertLogs("spillway") if by_timeout else self.assertNoLogs("spillway"))
-        async with self.running(handle, timeout=0.2 if by_timeout else None):
+        async with self.running(handle, timeout=100 if by_timeout else None):
             await self.until(lambda: waiting)
-            if not by_timeout:
+            if by_timeout:
+                advance(100)
+            else:
                 await Awaited(parent).cancel()
             await self.until(lambda: errors)
         self.assertEqual((type(errors[0]), errors[0].code), (SpillwayError, "canceled"))

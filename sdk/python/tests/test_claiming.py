@@ -1,12 +1,12 @@
 """Claim sizes, giving messages back, polling, outages and health, in both flavors."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from threading import Event
 from unittest.mock import patch
 
 from spillway import Health, Message, NotFoundError, Retry, SpillwayError
 from support import Awaited, Reply, both_flavors
+from timing import eventually, next_tick
 
 PAGE = b"<html>Back in a moment</html>"
 
@@ -19,21 +19,24 @@ class Claiming:
         return [request | {"receipts": len(request["receipts"])} for request in self.proxy.bodies("release")]
 
     async def test_claims_grow_while_handlers_are_fast(self) -> None:
-        await self.fill(*"a" * 150, visibility_timeout=43200)
-        self.enterContext(patch("spillway._consuming.claim_size.MAX_HORIZON", 43200))
-        await self.consume(lambda _: asyncio.sleep(0))
+        await self.fill(*"a" * 150)
+        self.keep_horizon()
+        self.inject_clock(frozen=True)
+        await self.consume(lambda _: next_tick())
         self.assertEqual(self.sizes()[:4], [1, 11, 121, 1000])
 
     async def test_rate_limit_bounds_the_lookahead(self) -> None:
         await self.fill(*"a" * 30, rate_limit={"deliveries": 4, "burst": 100})
-        self.inject_clock()
-        await self.consume(lambda _: asyncio.sleep(0))
+        self.keep_horizon()
+        self.inject_clock(frozen=True)
+        await self.consume(lambda _: next_tick())
         self.assertEqual(max(self.sizes()[1:]), 3)
 
     async def test_slow_jobs_are_claimed_one_at_a_time(self) -> None:
         await self.fill(*"abc")
-        advance = self.inject_clock()
-        await self.consume(lambda _: asyncio.sleep(0, advance(2)), max_messages=100)
+        self.keep_horizon()
+        advance = self.inject_clock(frozen=True)
+        await self.consume(lambda _: next_tick(advance(2)), max_messages=100)
         self.assertEqual(set(self.sizes()), {1})
 
     async def test_claim_asks_only_for_free_slots(self) -> None:
@@ -75,8 +78,9 @@ class Claiming:
 
     async def test_hung_handler_keeps_only_its_key(self) -> None:
         async def inspect() -> None:
-            while (await self.admin.get_subscription(self.topic, "s"))["status"]["in_flight"] > 1:
-                await asyncio.sleep(0.002)
+            await eventually(
+                lambda: self.admin.get_subscription(self.topic, "s"), lambda found: found["status"]["in_flight"] <= 1
+            )
             claimed = await self.admin.call("POST", f"/v1/topics/{self.topic}/subscriptions/s/claims", {})
             self.assertEqual((claimed["messages"], len(self.released())), ([], 1))
 
@@ -101,6 +105,7 @@ class Claiming:
     async def test_failures_share_release_requests(self) -> None:
         await self.fill(*"a" * 20, "after all failures")
         self.assume_fast_handlers()
+        self.enterContext(patch("spillway._consuming.claims.FAILURE_GRACE", 0))  # each would end at another time
         all_failed = Event()
         self.proxy.intercept = lambda action, _: None if action != "release" or all_failed.wait(60) else (500, {}, b"")
 
@@ -124,7 +129,7 @@ class Claiming:
         self.enterContext(patch("spillway._consuming.claims.ACK_WAIT_METERED", 600))
         send_batch = ("POST", f"/v1/topics/{self.topic}/messages", {"messages": [{"body": "a"}] * 100})
         await self.admin.call(*send_batch)
-        async with self.running(lambda _: asyncio.sleep(0), wait=None, concurrency=8):
+        async with self.running(lambda _: next_tick(), wait=None, concurrency=8):
             await self.until(lambda: len(self.sizes()) >= 2)
             await self.admin.call(*send_batch)
             await self.until(lambda: len(self.sizes()) >= 3)
@@ -158,7 +163,7 @@ class Claiming:
             return {}
 
         self.client.sign = sign
-        consumer = self.consumer(lambda _: asyncio.sleep(0, handled.append(consumer.health())))
+        consumer = self.consumer(lambda _: next_tick(handled.append(consumer.health())))
         with self.assertLogs("spillway"):
             await Awaited(consumer).run()
         self.assertEqual(states[:11], ["not_started", "running", *["retrying"] * 9])
@@ -171,7 +176,7 @@ class Claiming:
         refusal = b'{"error": {"code": "throttled", "message": "", "retryable": true, "details": {"field": "wait"}}}'
         replies, health = [(429, {}, refusal)] * 3, []
         self.proxy.intercept = lambda action, _: replies.pop() if action == "claims" and replies else None
-        consumer = self.consumer(lambda _: asyncio.sleep(0, health.append(consumer.health())))
+        consumer = self.consumer(lambda _: next_tick(health.append(consumer.health())))
         with self.assertNoLogs("spillway", "WARNING"):
             await Awaited(consumer).run()
         self.assertEqual((replies, [(h.state, h.error) for h in health]), ([], [("running", None)]))
@@ -180,7 +185,7 @@ class Claiming:
         await self.fill("a")
         replies = [(404, {}, PAGE)]
         self.proxy.intercept = lambda action, _: replies.pop() if action == "ack" and replies else None
-        consumer = self.consumer(lambda _: asyncio.sleep(0, consumer.stop()))
+        consumer = self.consumer(lambda _: next_tick(consumer.stop()))
         with self.assertLogs("spillway"):
             await Awaited(consumer).run()
         self.assertEqual((await self.admin.get_subscription(self.topic, "s"))["status"]["in_flight"], 0)
@@ -190,7 +195,7 @@ class Claiming:
         gone = b'{"error": {"code": "subscription_not_found", "message": "deleted", "retryable": false}}'
         self.proxy.intercept = lambda action, _: (404, {}, gone) if action == "claims" else None
         handled = []
-        consumer = self.consumer(lambda message: asyncio.sleep(0, handled.append(message.body)))
+        consumer = self.consumer(lambda message: next_tick(handled.append(message.body)))
         with self.assertLogs("spillway", "ERROR"), self.assertRaises(NotFoundError) as caught:
             await Awaited(consumer).run()
         self.assertEqual(consumer.health(), Health("failed", caught.exception))
@@ -202,12 +207,12 @@ class Claiming:
         for reply in [(200, {}, PAGE), (200, {}, b"{}"), (403, {}, PAGE), (404, {}, PAGE)]:
             self.client, self.proxy.intercept = self.connect(self.proxy.url), lambda *_, reply=reply: reply
             with self.assertLogs("spillway"), self.assertRaisesRegex(SpillwayError, "^http_error") as caught:
-                await self.consume(lambda _: asyncio.sleep(0))
+                await self.consume(lambda _: next_tick())
             self.assertFalse(caught.exception.retryable)
 
     async def test_claim_expires_by_the_local_clock_after_failed_extensions(self) -> None:
         await self.fill("a", visibility_timeout=60)
-        advance, handler, timeouts = self.inject_clock(), self.hanging_handler(), self.record_timeouts()
+        advance, handler, timeouts = self.inject_clock(frozen=True), self.hanging_handler(), self.record_timeouts()
         self.enterContext(
             patch("spillway._api.base.SLOWEST_UPLOAD", float("inf"))
         )  # adds no time for the request's body

@@ -9,9 +9,11 @@ from threading import Barrier, Event
 from unittest.mock import patch
 
 from spillway import AsyncClient, Client, TooLargeError, UnavailableError
+from spillway._http.exchanges import KEEP_ALIVE
 from spillway._http.urls import split_url
 from spillway._runtime import in_thread
 from support import TOKEN, Awaited, Flavor, ProxyHandler, both_flavors, json_reply, self_signed
+from timing import Clock, keep_request_timeouts
 
 
 class Connections:
@@ -37,10 +39,13 @@ class Connections:
     async def test_connections_of_a_past_burst_are_closed(self) -> None:
         await (self.admin.close if self.threaded else self.admin.aclose)()
         if self.threaded:
+            clock = Clock(self, "_http.blocking")
             await self.burst(5)
-        with patch(f"spillway._http.{'blocking' if self.threaded else 'asynchronous'}.KEEP_ALIVE", 0.01):
-            await asyncio.sleep(0.02)
-            await self.burst(1 if self.threaded else 5)
+            clock.advance(KEEP_ALIVE + 1)
+            await self.burst(1)
+        else:
+            with patch("spillway._http.asynchronous.KEEP_ALIVE", 0.01):
+                await self.burst(5)
         await self.until(lambda: self.open_connections() <= 1)
         self.assertEqual(len(self.proxy.connections), 7 if self.threaded else 6)  # no expired one was used again
 
@@ -95,6 +100,7 @@ class ManyCalls(Flavor):
     async def test_wait_for_a_connection_times_out(self) -> None:
         self.enterContext(patch("spillway._http.asynchronous.CONCURRENT_REQUESTS", 0))
         self.enterContext(patch("spillway._api.base.REQUEST_TIMEOUT", 0.01))
+        keep_request_timeouts(self)
         with self.assertRaisesRegex(UnavailableError, "earlier requests have no response"):
             await self.connect(self.proxy.url, retry_for=0).get_topic(self.topic)
 

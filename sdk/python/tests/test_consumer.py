@@ -3,7 +3,6 @@
 import asyncio
 import json
 import pickle
-import time
 from collections.abc import Callable
 from datetime import timedelta
 from threading import Event
@@ -16,11 +15,13 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
+from patience import HANG
 from spillway import AsyncConsumer, AsyncProducer, Client, DeadLetter, Message, Postpone, Producer, Retry, SpillwayError
 from spillway._consuming.settler import group_releases
 from spillway._handling.outcomes import Release, release_for
 from spillway.errors import new_error
 from support import ENDPOINT, TOKEN, Awaited, Reply, both_flavors
+from timing import block_until, give_faults_time, hang, next_tick
 
 TRACEPARENT = f"00-{'1' * 32}-{'2' * 16}-01"
 
@@ -58,6 +59,7 @@ class Consuming:
                 raise errors[message.attempt - 1]
 
         self.skip_delays()
+        self.enterContext(patch("spillway._consuming.claims.FAILURE_GRACE", 0))
         with self.assertLogs("spillway") as self.logs:
             await self.consume(handle, **options)
 
@@ -111,7 +113,7 @@ class Consuming:
         self.enterContext(patch("spillway._handling.received.download", side_effect=[error, b"body"]))
         attempts = []
         with self.assertLogs("spillway"):
-            await self.consume(lambda message: asyncio.sleep(0, attempts.append(message.attempt)))
+            await self.consume(lambda message: next_tick(attempts.append(message.attempt)))
         return attempts
 
     async def test_outage_of_the_object_store_does_not_count_a_delivery(self) -> None:
@@ -136,7 +138,7 @@ class Consuming:
 
     async def test_middleware_sees_a_timeout_as_a_failure(self) -> None:
         await self.fill("a")
-        errors = []
+        advance, errors = self.inject_clock(), []
 
         def threaded(message: Message, call_next: Callable[[Message], object]) -> None:
             try:
@@ -151,33 +153,35 @@ class Consuming:
                 errors.append(type(error))
 
         async def handle(message: Message) -> None:
+            advance(100)
             await self.until(message.cancelled.is_set)
 
-        consumer = self.consumer(handle, timeout=0.05, middleware=[threaded if self.threaded else native] * 2)
+        consumer = self.consumer(handle, timeout=100, middleware=[threaded if self.threaded else native] * 2)
         self.proxy.intercept = lambda action, _: consumer.stop() if action == "release" else None
         with self.assertLogs("spillway"):
             await Awaited(consumer).run()
         self.assertEqual(set(errors), {TimeoutError})
-        self.assertEqual(self.releases(), [("TimeoutError: the handler exceeded its timeout of 0.05 s", 1)])
+        self.assertEqual(self.releases(), [("TimeoutError: the handler exceeded its timeout of 100 s", 1)])
 
     async def test_handler_that_ignores_its_timeout_keeps_its_key_and_fails(self) -> None:
         await self.fill("k1", "k2", ordering="key")
         self.assume_fast_handlers()
-        events = []
+        advance, events = self.inject_clock(), []
 
         async def handle(message: Message) -> None:
             if (message.body, message.attempt) == (b"k1", 1):
+                advance(100)
                 await self.until_cancelled(message)
-                await asyncio.sleep(0.01)
+                await give_faults_time()
                 events.append(len(self.proxy.bodies("release")))
             events.append(message.body)
 
         self.skip_delays()
-        consumer = self.consumer(handle, timeout=0.05, concurrency=2)
+        consumer = self.consumer(handle, timeout=100, concurrency=2)
         with self.assertLogs("spillway"):
             await Awaited(consumer).run()
-        self.assertEqual((events[:3], events[-1]), ([0, b"k1", b"k1"], b"k2"))
-        self.assertEqual(self.releases()[0], ("TimeoutError: the handler exceeded its timeout of 0.05 s", 1))
+        self.assertEqual(events, [0, b"k1", b"k1", b"k2"])
+        self.assertEqual(self.releases()[0], ("TimeoutError: the handler exceeded its timeout of 100 s", 1))
 
     async def test_lost_claim_cancels_the_handler(self) -> None:
         await self.fill("a")
@@ -243,7 +247,7 @@ class Consuming:
 
             return threaded if self.threaded else native
 
-        await self.consume(lambda m: asyncio.sleep(0, events.append(m.body)), middleware=[layer("1"), layer("2")])
+        await self.consume(lambda m: next_tick(events.append(m.body)), middleware=[layer("1"), layer("2")])
         self.assertEqual(events, ["1", "2", b"a", "/2", "/1"])
 
     async def test_claims_carry_acks_again_after_a_failure(self) -> None:
@@ -254,7 +258,7 @@ class Consuming:
         claims = lambda: self.proxy.bodies("claims")  # noqa: E731
         self.proxy.intercept = lambda action, _: (502, {}, b"") if action == "claims" and len(claims()) == 2 else None
         with self.assertLogs("spillway"):
-            await self.consume(lambda _: asyncio.sleep(0), max_messages=3)
+            await self.consume(lambda _: next_tick(), max_messages=3)
         self.assertEqual([len(claim.get("ack", [])) for claim in claims()], [0, 3, 3, 3, 3])
         self.assertEqual(self.proxy.bodies("ack"), [])
 
@@ -298,12 +302,12 @@ class Consuming:
             if action == "ack":
                 acked.set()
             if action == "claims" and len(self.proxy.bodies("claims")) == 2:
-                self.acked_during_poll = acked.wait(30)
+                self.acked_during_poll = acked.wait(HANG)
 
         async def handle(message: Message) -> None:
             await self.until(lambda: len(self.proxy.bodies("claims")) >= 2)
             if message.body == b"b":
-                await asyncio.sleep(0.05)  # meanwhile the other ack starts to wait for the next claim
+                await give_faults_time()  # meanwhile the other ack starts to wait for the next claim
 
         self.proxy.intercept = hold_second_claim
         await self.consume(handle, concurrency=3)
@@ -389,9 +393,7 @@ class Consuming:
             raise Postpone(asked[-1])
 
         def hold_until_all_are_handled(action: str, _: bytes) -> None:
-            deadline = time.monotonic() + 60
-            while action == "release" and len(asked) < jobs and time.monotonic() < deadline:
-                time.sleep(0.002)
+            block_until(lambda: action != "release" or len(asked) == jobs)
 
         self.proxy.intercept = hold_until_all_are_handled  # the count must not depend on the machine's speed
         consumer = self.consumer(handle, max_messages=jobs, concurrency=1)
@@ -468,7 +470,7 @@ class Consuming:
     async def test_handler_or_middleware_that_is_not_callable_claims_nothing(self) -> None:
         await self.fill("a")
         for field, value in (("handler", None), ("middleware", ["timed"])):
-            consumer = self.consumer(lambda _: asyncio.sleep(0))
+            consumer = self.consumer(lambda _: next_tick())
             setattr(consumer, field, value)
             self.proxy.intercept = lambda action, _, stop=consumer.stop: stop() if action == "claims" else None
             with self.assertRaisesRegex(TypeError, "must be callable"):
@@ -489,7 +491,7 @@ class AsyncConsuming(AsyncConsuming):
             if len(started) == 1:
                 await self.until_cancelled(message)  # swallows the cancellation
             else:
-                await asyncio.sleep(60)
+                await hang()
 
         consumer = self.consumer(handle, concurrency=2)
         running = asyncio.create_task(consumer.run())
@@ -498,7 +500,7 @@ class AsyncConsuming(AsyncConsuming):
         with self.assertRaises(asyncio.CancelledError):
             await running
         self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
-        await self.consume(lambda m: asyncio.sleep(0, attempts.append(m.attempt)))
+        await self.consume(lambda m: next_tick(attempts.append(m.attempt)))
         self.assertEqual(attempts, [1, 1, 1])
 
     async def test_middleware_that_does_not_await_the_handler_acknowledges_nothing(self) -> None:
@@ -507,7 +509,7 @@ class AsyncConsuming(AsyncConsuming):
 
         await self.fill("a")
         with self.assertRaisesRegex(TypeError, "await next"):
-            await self.consume(lambda _: asyncio.sleep(0), middleware=[forgetful])
+            await self.consume(lambda _: next_tick(), middleware=[forgetful])
         self.assertEqual((await self.admin.get_subscription(self.topic, "s"))["status"]["ready"], 1)
 
     async def test_synchronous_handler_and_middleware_are_reported_once(self) -> None:

@@ -9,7 +9,6 @@ import struct
 import tempfile
 from collections.abc import Awaitable, Callable
 from compression import zstd
-from contextlib import suppress
 from pathlib import Path
 from threading import Barrier, Event
 from typing import Any
@@ -19,10 +18,13 @@ import httpx
 from google_crc32c import value as crc32c
 from urllib3 import HTTPResponse
 
+from patience import HANG
 from spillway import Message, SpillwayError
+from spillway._bodies.crc32c import format_checksum
 from spillway._http.blocking import DOWNLOAD_READ_BYTES
 from spillway.testing import make_message, run_handler
 from support import ProxyHandler, Reply, both_flavors, flip_bit, json_reply, s3_failure
+from timing import block_for_faults, block_until, give_faults_time
 
 RANGE = 100_000
 BODY = random.Random(0).randbytes(2 * RANGE + 50_000)
@@ -146,10 +148,18 @@ class Downloading:
         self.assertEqual(self.ranges(), sorted([*RANGES, "100777-199999"]))
 
         await self.store()
-        self.client.stall_timeout = 0.5
+        self.client.stall_timeout, timeouts, read1 = 123, self.record_timeouts(), HTTPResponse.read1
+
+        def time_out_in_the_silence(response: HTTPResponse, *args: Any, **options: Any) -> bytes:  # noqa: ANN401
+            if response.headers["Content-Range"].startswith(f"bytes {RANGE}-") and response.tell() == 555:
+                response.connection.sock.settimeout(0.001)
+            return read1(response, *args, **options)
+
+        self.enterContext(patch.object(HTTPResponse, "read1", time_out_in_the_silence))
         self.alter_once(RANGE, lambda _, reply: (reply[0], reply[1], reply[2][:555]))  # the connection stays open
         self.assertTrue(await self.handle(self.stream) == BODY)
         self.assertIn("100555-199999", self.ranges())
+        self.assertIn([123] * 4, timeouts.values())  # the three ranges, and the rest
 
     async def test_connection_of_a_download_reads_large_chunks(self) -> None:
         await self.store(BODY[:RANGE])
@@ -197,22 +207,16 @@ class Downloading:
     async def test_damaged_stream_fails_before_its_last_bytes(self) -> None:
         await self.store()
         self.damage_downloads()
-        verifying, received = Event(), bytearray()
-        self.addCleanup(verifying.set)
+        received = bytearray()
 
-        async def use(message: Message) -> None:
-            reader = message.aopen()
-            with suppress(TimeoutError):
-                while len(received) < len(BODY):
-                    received.extend(await asyncio.wait_for(reader.read(1000), 60 if len(received) < 2 * RANGE else 0.3))
-            verifying.set()
-            await reader.read(len(BODY) - len(received))
+        def verify_slowly(crc: int) -> str:
+            block_until(lambda: len(received) >= 2 * RANGE)
+            block_for_faults(0.1)
+            return format_checksum(crc)
 
-        self.enterContext(
-            patch("spillway._bodies.downloads.format_checksum", lambda crc: verifying.wait(60) and f"{crc}")
-        )
+        self.enterContext(patch("spillway._bodies.downloads.format_checksum", verify_slowly))
         with self.assertRaisesRegex(SpillwayError, "^corrupt"):
-            await self.handle(use)
+            await self.handle(lambda message: self.stream(message, received))
         self.assertLess(len(received), len(BODY))
 
     async def test_stream_reads_only_a_bounded_distance_ahead(self) -> None:
@@ -221,7 +225,7 @@ class Downloading:
             async with message.aopen() as reader:
                 first = await reader.read(1)
                 await self.until(lambda: reader._source._needed_end == len(BODY))
-                await asyncio.sleep(0.1)
+                await give_faults_time()
                 paused = set(self.ranges()) - set(RANGES[:2])
                 return before, paused, first + b"".join([chunk async for chunk in reader]) == BODY
 
@@ -277,7 +281,7 @@ class Downloading:
         async def assert_url(renewals: int) -> None:
             await self.store()
             url = await self.handle(lambda message: self.call(message, "url"))
-            self.assertTrue(httpx.get(url, trust_env=False).content == BODY)
+            self.assertTrue(httpx.get(url, trust_env=False, timeout=HANG).content == BODY)
             self.assertEqual((self.renewals(), self.ranges()), (renewals, []))
 
         await assert_url(0)
@@ -309,20 +313,22 @@ class Downloading:
         self.assertIs(self.proxy.bodies("release")[0]["count_delivery"], False)
 
     async def test_timeout_interrupts_a_handler_that_waits_for_its_body(self) -> None:
-        proceed, ended = Event(), Event()
+        advance, proceed, ended = self.inject_clock(), Event(), Event()
         self.addCleanup(proceed.set)
 
         async def handler(message: Message) -> None:
             try:
                 await self.call(message, "save", self.folder / "saved")
             finally:
+                consumer.stop()
                 ended.set()
 
         await self.store()
-        self.client.stall_timeout = 600
         self.proxy.relay_objects("GET", lambda *_: proceed.wait(600) and None)
         with self.assertLogs("spillway"):
-            async with self.running(handler, download=False, timeout=0.2):
+            async with self.running(handler, download=False, timeout=100) as consumer:
+                await self.until(self.ranges)
+                advance(100)
                 await self.until(ended.is_set)
         await self.until(lambda: not list(self.folder.iterdir()))
 

@@ -9,9 +9,11 @@ from pathlib import Path
 from threading import Event
 from unittest.mock import patch
 
+from patience import NEVER
 from spillway import AsyncPriorityConsumer, Message, PriorityConsumer, Source
 from spillway._bodies.temporary import TemporaryFolders
 from support import Awaited, both_flavors
+from timing import Clock, give_faults_time
 
 
 class Excuses:
@@ -27,10 +29,14 @@ class Excuses:
 
     async def test_job_that_ignores_the_drain_timeout_keeps_its_attempt(self) -> None:
         await self.fill_with_dead_letters("a")
-        handler = self.hanging_handler()
+        handler, clock = self.hanging_handler(), Clock(self, "_consuming.supervisor")
         with self.assertLogs("spillway"):
-            async with self.running(handler, drain_timeout=0):
+            async with self.running(handler, drain_timeout=0) as consumer:
                 await self.until(lambda: handler.messages)
+                [delivery] = consumer._supervisor._dispatcher.claims.held
+                consumer.stop()
+                await self.until(lambda: delivery.excused)
+                await self.until(lambda: clock.advance(NEVER) or consumer.health().state == "stopped")
         [excuse] = self.proxy.bodies("extend")
         await self.post("extend", receipts=excuse["receipts"], visibility_timeout=1)
         self.assertEqual([message["attempt"] for message in (await self.post("claims", wait=20))["messages"]], [1])
@@ -104,17 +110,18 @@ class Excuses:
 
     async def test_pool_claims_last_attempts_only_for_free_slots(self) -> None:
         await self.fill_with_dead_letters(*"abcdef")
+        self.inject_clock(frozen=True)  # or each reservation that expires would add a claim
         ready = []
 
         async def handle(_: Message) -> None:
-            await asyncio.sleep(0.15)  # long enough for the previous ack, and for a poll without a slot
+            await give_faults_time(0.1)  # for a poll without a slot
             ready.append((await self.admin.get_subscription(self.topic, "s"))["status"]["ready"])
 
         sources = [Source(self.topic, "s")]
         if self.threaded:
-            consumer = PriorityConsumer(self.client, sources, lambda message: asyncio.run(handle(message)))
+            consumer = PriorityConsumer(self.client, sources, lambda message: asyncio.run(handle(message)), wait=20)
         else:
-            consumer = AsyncPriorityConsumer(self.client, sources, handle, concurrency=1)
+            consumer = AsyncPriorityConsumer(self.client, sources, handle, concurrency=1, wait=20)
         await Awaited(consumer).run()
         self.assertEqual(ready, [5, 4, 3, 2, 1, 0])
         self.assertLessEqual(len(self.proxy.bodies("claims")), 15)

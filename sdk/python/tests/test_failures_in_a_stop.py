@@ -12,6 +12,7 @@ from programs import ProgramTest
 from spillway import DeadLetter, Message, Retry
 from spillway.testing import make_message, run_handler
 from support import Awaited, both_flavors
+from timing import eventually, give_faults_time, unless_hung
 
 
 def uncounted(reason: str, delay: float = 0) -> dict[str, object]:
@@ -57,7 +58,6 @@ class Consumers(Support):
         self.assertIn("hopeless", (await self.dead_letter()).headers.values())
 
     async def test_requested_dead_letter_applies_after_the_drain_timeout(self) -> None:
-        self.enterContext(patch("spillway._consuming.supervisor.CANCEL_GRACE", 600))
         await self.fail_in_a_stop(DeadLetter("hopeless"), drain_timeout=0)
         self.assertIn("hopeless", (await self.dead_letter()).headers.values())
 
@@ -71,7 +71,7 @@ class Consumers(Support):
 
         async with self.running(handle):
             await self.until(lambda: waits and self.proxy.bodies("claims"))
-            await asyncio.sleep(0.05)  # makes it likely that the thread waits already
+            await give_faults_time()  # makes it likely that the thread waits already
         self.assertTrue(waits[0].result())
 
     async def test_failures_wait_for_a_stop_without_holding_a_slot_or_being_overtaken(self) -> None:
@@ -123,9 +123,7 @@ class Webhooks(Support):
         webhook = self.webhook(handle, max_jobs=1, drain_timeout=None)
         with self.assertLogs("spillway"):
             await self.post(webhook, first)
-            async with asyncio.timeout(60):
-                while (await self.post(webhook, second)).status == 429:
-                    await asyncio.sleep(0.01)
+            await eventually(lambda: self.post(webhook, second), lambda response: response.status != 429)
             await self.until(lambda: len(messages) == 2)
             self.assertFalse(messages[0].stopping or self.releases())
             await webhook.astop()
@@ -159,7 +157,7 @@ class Webhooks(Support):
                 raise DeadLetter("hopeless")
 
         with self.assertLogs("spillway"):
-            response = await asyncio.wait_for(self.post(self.webhook(handle), batch_event("a", "b")), 60)
+            response = await unless_hung(self.post(self.webhook(handle), batch_event("a", "b")))
         self.assertEqual(json.loads(response.body)["batchItemFailures"], [{"itemIdentifier": "b"}])
 
 
@@ -182,7 +180,10 @@ class ProcessGroups(ProgramTest):
             import multiprocessing, subprocess, time
             from concurrent.futures import ProcessPoolExecutor
             import spillway._consuming.claims as claims, spillway._consuming.dispatch as dispatch
-            claims.FAILURE_GRACE = dispatch.FAILURE_GRACE = 3  # the machine may be slow
+            async def pause_until_the_signal(seconds, in_loop):
+                while seconds and not consumer._supervisor._dispatcher.claims.is_excusing:
+                    time.sleep(0.01)
+            claims.FAILURE_GRACE, dispatch.pause = 600, pause_until_the_signal
             os.setpgid(0, 0)
             client, pool = connect(Client), ProcessPoolExecutor(1, multiprocessing.get_context("fork"))
             children, failures = [pool.submit(os.getpid).result()], threading.Semaphore(0)

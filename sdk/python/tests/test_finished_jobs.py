@@ -7,8 +7,10 @@ from unittest.mock import patch
 
 import httpx
 
+from patience import HANG
 from spillway import ConflictError, JobReference, Message, NotFoundError, Result
 from support import ENDPOINT, TOKEN, Awaited, Reply, both_flavors, json_reply
+from timing import shorten_backoff
 
 MIB = 1 << 20
 
@@ -57,7 +59,9 @@ class FinishedJobs:
             if size > MIB:
                 with patch("spillway._bodies.downloads.MIN_URL_LIFETIME", 3600):  # forces a renewal
                     url = await message.aurl()
-                self.assertEqual(len((await asyncio.to_thread(httpx.get, url)).content), size)
+                self.assertEqual(
+                    len((await asyncio.to_thread(httpx.get, url, trust_env=False, timeout=HANG)).content), size
+                )
                 self.assertIn("references", proxy.bodies("extend")[-1])
             await container.extend_job(job, 3600)
             for _ in range(2):  # a repeat adds no result
@@ -87,7 +91,9 @@ class FinishedJobs:
             await self.admin.ack_job(job, Result("second"))
 
     async def outlast_outage(self, marker: bytes, size: int) -> None:
-        await self.jobs("a", visibility_timeout=2)
+        await self.jobs("a", visibility_timeout=600)
+        advance = self.inject_clock()
+        shorten_backoff(self)
         await self.admin.seal_topic(self.topic)
         self.client.retry_for = 0.01
         failures, attempts = self.fail_requests(marker, "unavailable"), []
@@ -96,9 +102,17 @@ class FinishedJobs:
             attempts.append(message.attempt)
             return Result(bytes(size))
 
+        def extensions() -> int:
+            return sum("upload" not in request for request in self.plain_extensions())
+
         with patch("spillway._api.base.log"):
             async with self.running(handle) as consumer:
-                await self.until(lambda: len(failures) >= 8)  # their backoff exceeds the visibility timeout
+                await self.until(lambda: failures)
+                for count in 1, 2, 3:  # beyond the visibility timeout
+                    advance(250)
+                    await self.until(lambda count=count: extensions() >= count)
+                so_far = len(failures)
+                await self.until(lambda: len(failures) >= so_far + 3)
                 self.proxy.intercept = lambda *_: None
                 await self.until(lambda: consumer.health().state == "stopped")
         self.assertEqual((attempts, await self.result_sizes()), ([1], [size]))
@@ -126,7 +140,7 @@ class FinishedJobs:
         await self.jobs("a", visibility_timeout=600)
 
         async def handle(_: Message) -> Result:
-            async with httpx.AsyncClient(headers={"Authorization": f"Bearer {TOKEN}"}) as http:
+            async with httpx.AsyncClient(headers={"Authorization": f"Bearer {TOKEN}"}, timeout=HANG) as http:
                 await http.post(f"{ENDPOINT}/v1/topics/{self.topic}/rename", json={"to": f"{self.topic}.moved"})
             await self.until(lambda: consumer.health().state not in ("running", "starting"))
             return Result(bytes(2 * MIB))

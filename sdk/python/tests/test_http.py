@@ -21,6 +21,7 @@ from spillway._http.aborts import AbortedError
 from spillway._http.exchanges import Request, Response, StalledError, TransportError, UnsentError
 from spillway._runtime import Asyncio, Threads, in_thread, run_blocking
 from support import self_signed
+from timing import be_patient, give_faults_time, keep_request_timeouts, unless_hung
 
 OK = b"HTTP/1.1 200 OK\r\n"
 SIZED = OK + b"Content-Length: 4\r\n\r\nbody"
@@ -38,6 +39,7 @@ class Scripted(unittest.IsolatedAsyncioTestCase):
 
     async def asyncSetUp(self) -> None:
         asyncio.get_running_loop().set_debug(False)
+        be_patient(self)
         await self.start()
 
     async def start(self, server_tls: ssl.SSLContext | None = None, tls: ssl.SSLContext | None = None) -> None:
@@ -71,8 +73,7 @@ class Scripted(unittest.IsolatedAsyncioTestCase):
     async def send(self, request: Request, reply: Reply) -> Response:
         self.replies = [reply, SIZED]  # the second would make a retry succeed
         exchange = self.runtime.exchange(request)
-        async with asyncio.timeout(60):
-            return await (in_thread(partial(run_blocking, exchange)) if self.threaded else exchange)
+        return await unless_hung(in_thread(partial(run_blocking, exchange)) if self.threaded else exchange)
 
     async def ask(self, reply: Reply, method: str = "GET", target: str = "/", **options: Any) -> Response:  # noqa: ANN401
         return await self.send(Request(method, self.url + target, options.pop("headers", {}), **options), reply)
@@ -170,18 +171,20 @@ class Exchanges:
         async def never_reads(*_: object) -> None:
             await asyncio.Event().wait()
 
+        keep_request_timeouts(self)
         for reply, body in [(b"", None), (SIZED[:-1], None), (never_reads, bytes(32 << 20))]:
             await self.ask(SIZED)
             before = self.connections
             with self.subTest(reply), self.assertRaises(StalledError):
-                await self.ask(reply, "PUT", body=body, timeout=0.2)
+                await self.ask(reply, "PUT", body=body, timeout=0.05)
             await self.ask(SIZED)
             self.assertEqual(self.connections, before + 1)
 
     async def test_aborted_request_ends_at_once_and_leaves_no_connection_to_reuse(self) -> None:
         async def abort(request: Request, sent: bytes, _: StreamReader, writer: StreamWriter) -> None:
             writer.write(sent)
-            asyncio.get_running_loop().call_later(0.05, request.abort.set)
+            await give_faults_time()  # makes it likely that the client has read it
+            request.abort.set()
 
         for start in self.start, self.start_with_tls:
             for sent in b"", SIZED[:-1]:
@@ -201,7 +204,7 @@ class Exchanges:
         self.addCleanup(server.close)
         self.url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         with self.assertRaises(UnsentError):
-            await self.ask(SIZED, timeout=2)
+            await self.ask(SIZED)
 
     async def test_context_that_verifies_less_is_obeyed_without_a_warning(self) -> None:
         folder = self.enterContext(tempfile.TemporaryDirectory())

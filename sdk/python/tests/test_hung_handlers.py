@@ -12,6 +12,7 @@ from trigger_support import Handle, TriggerSupport, batch_event
 
 from spillway import AsyncConsumer, AsyncPriorityConsumer, Message, PriorityConsumer, Source
 from support import Awaited, Flavor, both_flavors
+from timing import eventually
 
 
 class HungHandlers(TriggerSupport):
@@ -48,9 +49,9 @@ class HungHandlers(TriggerSupport):
         skip, replies = self.inject_clock(), [(503, {}, b"")]
         self.proxy.intercept = lambda _, body: replies.pop() if b"overdue" in body and replies else None
         with self.assertLogs("spillway"):
-            async with self.running(self.hanging_on("hang"), timeout=10, concurrency=2):
+            async with self.running(self.hanging_on("hang"), timeout=100, concurrency=2):
                 await self.until(lambda: self.started)
-                skip(16)
+                skip(106)
                 await self.until(lambda: len(self.overdue()) == 2)
                 await self.until_finished(await self.send("other"))
                 skip(300)
@@ -159,16 +160,15 @@ class AsyncHandlerWithThread(TriggerSupport, Flavor):
         async def handle(_: Message) -> None:
             await asyncio.to_thread(lambda: (started.set(), may_return.wait()))
 
-        consumer = AsyncConsumer(self.client, self.topic, "s", handle, timeout=10, wait=0.05)
+        consumer = AsyncConsumer(self.client, self.topic, "s", handle, timeout=100, wait=0.05)
         with self.assertLogs("spillway"):
             running = asyncio.create_task(consumer.run())
             try:
                 await self.until(started.is_set)
-                skip(11)
-                async with asyncio.timeout(60):
-                    while "handler_overdue" not in str(await self.admin.get_subscription(self.topic, "s")):
-                        skip(1)
-                        await asyncio.sleep(0.02)
+                skip(106)
+                await eventually(
+                    lambda: self.admin.get_subscription(self.topic, "s"), lambda found: "handler_overdue" in str(found)
+                )
                 may_return.set()
                 letter = await self.dead_letter()
             finally:

@@ -21,6 +21,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from trigger_support import NO_FAILURES, TriggerSupport
 
+from patience import HANG
 from programs import ProgramTest
 from spillway import (
     AuthError,
@@ -37,6 +38,7 @@ from spillway import (
 )
 from spillway._jobs.job_queues import BaseWorker, WorkerOptions
 from support import Awaited, Reply, api_failure, both_flavors, json_reply
+from timing import unless_hung
 
 MIB = 1 << 20
 TRACEPARENT = f"00-{'1' * 32}-{'2' * 16}-01"
@@ -213,7 +215,7 @@ class Returning(JobQueueSupport):
         with patch("spillway._bodies.downloads.MIN_URL_LIFETIME", 1e6):  # as if it were about to expire
             url = await result.aurl()
         self.assertEqual(["/results/" in path for path in self.proxy.paths[-2:]], [True, True])
-        self.assertEqual(len((await asyncio.to_thread(httpx.get, url, trust_env=False)).content), 2 * MIB)
+        self.assertEqual(len((await asyncio.to_thread(httpx.get, url, trust_env=False, timeout=HANG)).content), 2 * MIB)
 
     async def traceparent_of_result(self) -> str:
         await self.open()
@@ -328,41 +330,41 @@ class Working(JobQueueSupport):
         await self.open()
         self.delay_reports()
         self.enterContext(patch("spillway._consuming.supervisor.CANCEL_GRACE", 0))
-        job, hang = await self.submit(), self.hanging_handler()
+        job, hung = await self.submit(), self.hanging_handler()
 
         async def handle(message: Message) -> None:
             message.progress(40)
-            await hang(message)
+            await hung(message)
 
         with self.assertLogs("spillway"):
             async with self.running(handle, drain_timeout=0):
-                await self.until(lambda: hang.messages)
+                await self.until(lambda: hung.messages)
         self.assertEqual((await self.own(job).status()).progress, 40)
-        hang.resume.set()
+        hung.resume.set()
 
     async def test_cancelled_job_keeps_its_place_until_its_handler_returns(self) -> None:
         await self.open(max_in_flight_per_key=1)
         running, following = await self.submit("running", key="k"), await self.submit("following", key="k")
         self.delay_reports()
-        advance, hang = self.inject_clock(), self.hanging_handler()
+        advance, hung = self.inject_clock(), self.hanging_handler()
 
         async def handle(message: Message) -> bytes:
             if message.body == b"running":
-                await hang(message)
+                await hung(message)
             return bytes(2 * MIB if message.body == b"running" else 1)
 
         with self.assertNoLogs("spillway"):
             async with self.running(handle, concurrency=2):
-                await self.until(lambda: hang.messages)
+                await self.until(lambda: hung.messages)
                 self.assertTrue((await self.own(running).cancel()).running)
                 advance(250)
-                await self.until(hang.messages[0].cancelled.is_set)
-                self.assertTrue(hang.messages[0].job_cancelled)
+                await self.until(hung.messages[0].cancelled.is_set)
+                self.assertTrue(hung.messages[0].job_cancelled)
                 extensions = len(self.plain_extensions())
                 advance(250)
                 await self.until(lambda: len(self.plain_extensions()) > extensions)
                 self.assertEqual((await self.own(following).status()).phase, "queued")
-                hang.resume.set()
+                hung.resume.set()
                 await self.own(following).result(60)
         self.assertEqual((len(self.results_sent()), self.proxy.bodies("release")), (1, []))
         self.assertFalse([request for request in self.proxy.bodies("extend") if "upload" in request])
@@ -370,7 +372,7 @@ class Working(JobQueueSupport):
 
     async def test_check_tells_the_handler_and_the_worker_stays_healthy(self) -> None:
         await self.open()
-        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.check_often()
         job, states = await self.submit(), []
 
         async def handle(message: Message) -> None:
@@ -389,7 +391,7 @@ class Working(JobQueueSupport):
     async def test_job_that_is_cancelled_behind_another_never_starts(self) -> None:
         await self.open(ordering="key", fair=False)
         self.assume_fast_handlers()
-        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.check_often()
         jobs, handled = [await self.submit(body, key="k") for body in "abc"], []
 
         async def handle(message: Message) -> None:
@@ -405,7 +407,7 @@ class Working(JobQueueSupport):
 
     async def test_cancel_ends_the_download_of_the_body(self) -> None:
         await self.open()
-        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.check_often()
         job, handler = await self.submit(bytes(5 * MIB)), self.hanging_handler()
         self.client.retry_for = 600
 
@@ -416,7 +418,7 @@ class Working(JobQueueSupport):
         self.proxy.relay_objects("GET", cancel_and_fail)
         await self.admin.seal_topic(self.topic)
         with self.assertNoLogs("spillway"):
-            await asyncio.wait_for(self.consume(handler), 60)
+            await unless_hung(self.consume(handler))
         self.assertEqual((handler.messages, self.proxy.bodies("release")), ([], []))
 
     async def test_cancel_that_the_worker_has_not_seen_ends_the_job_quietly(self) -> None:
@@ -432,7 +434,7 @@ class Working(JobQueueSupport):
 
         await self.admin.seal_topic(self.topic)
         with self.assertLogs("spillway") as logs:
-            await asyncio.wait_for(self.consume(handle), 60)
+            await unless_hung(self.consume(handle))
         self.assertEqual(["too late" in line for line in logs.output], [True])
         self.assertEqual([await self.read_all(self.topic + suffix) for suffix in (".results", ".dead")], [[], []])
         self.assertEqual({(await self.own(job).status()).state for job in jobs.values()}, {"cancelled"})
@@ -538,6 +540,7 @@ class Targets(JobQueueSupport):
         await self.cancel_function(lambda message: message.extend(60), ["results", "jobs"])
 
     async def test_function_learns_of_a_cancel_by_a_check(self) -> None:
+        self.check_often()
         await self.cancel_function(lambda _: None, ["results", "jobs", "cancel-poll"])
 
     async def test_job_that_is_cancelled_before_its_event_arrives_never_starts(self) -> None:
@@ -571,7 +574,7 @@ class Targets(JobQueueSupport):
 
     async def test_jobs_of_a_webhook_share_their_checks(self) -> None:
         await self.open()
-        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.check_often()
         jobs, started = [await self.submit() for _ in range(3)], []
 
         async def handle(message: Message) -> None:
@@ -589,7 +592,7 @@ class Targets(JobQueueSupport):
 
     async def test_batch_returns_values_reports_progress_and_skips_cancelled_jobs(self) -> None:
         await self.open(backoff=[0])
-        self.enterContext(patch("spillway._handling.progress.CANCEL_CHECK_INTERVAL", 0.02))
+        self.check_often()
         self.enterContext(patch("spillway._handling.progress.PROGRESS_INTERVAL", 600))
         jobs = {name: await self.submit(name) for name in ("running", "unstarted", "resumed", "odd")}
         handled = []

@@ -2,10 +2,8 @@
 
 import asyncio
 import json
-import time
 from collections.abc import Callable
 from threading import Event
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -16,10 +14,10 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from trigger_support import TriggerSupport
 
-from programs import ProgramTest
 from spillway import AsyncPriorityConsumer, Message, PriorityConsumer, Source
 from spillway._handling.isolation import isolation
-from support import Awaited, ProxyHandler, Reply, both_flavors
+from support import Awaited, ProxyHandler, Reply, both_flavors, is_cancelled_unseen, json_reply
+from timing import Clock, block_for_faults, block_until, give_faults_time
 
 
 class LateAcks:
@@ -32,8 +30,7 @@ class LateAcks:
         async def handle(message: Message) -> None:
             attempts.append(message.attempt)
             advance(700)
-            while vars(message).get("_cancelled") is None or not Event.is_set(message.cancelled):
-                Event().wait(0.002)
+            block_until(lambda: is_cancelled_unseen(message))
             observe(message)
             consumer.stop()
 
@@ -57,22 +54,29 @@ class LateAcks:
         await self.outlive_claim(lambda message: message.cancelled.wait())
         self.assertEqual(self.proxy.bodies("ack"), [])
 
+    async def test_consumer_does_not_claim_its_own_running_job_again(self) -> None:
+        """The process stalls during an extension until the claim has expired, as under the interpreter lock."""
+        await self.fill("a")
+        advance, claims_before, new_claims = self.inject_clock(), [], []
+        lost = {"error": {"code": "claim_lost", "message": "injected", "retryable": False}}
 
-class InterpreterLock(ProgramTest):
-    def test_consumer_does_not_claim_its_own_running_job_again(self) -> None:
-        result = self.run_program("""
-            import ctypes, time
-            client = connect(Client)
-            client.update_subscription(topic, "s", visibility_timeout=2)
-            client.seal_topic(topic)
-            def handle(message):
-                print(message.attempt)
-                if message.attempt == 1:
-                    ctypes.PyDLL(None).sleep(3)  # PyDLL keeps the interpreter lock
-                    time.sleep(0.3)
-            Consumer(client, topic, "s", handle, concurrency=8, wait=0.05).run()
-        """)
-        self.assertEqual(result.stdout.split(), ["1"], result.stderr)
+        def stall(action: str, _body: bytes) -> Reply | None:
+            if action != "extend" or claims_before:
+                return None
+            advance(450)
+            claims_before.append(len(self.proxy.bodies("claims")))
+            return json_reply({"results": [lost]})
+
+        async def handle(message: Message) -> None:
+            advance(250)
+            block_until(lambda: claims_before and is_cancelled_unseen(message))
+            block_for_faults(0.3)
+            new_claims.append(len(self.proxy.bodies("claims")) - claims_before[0])
+
+        self.proxy.intercept = stall
+        with self.assertLogs("spillway"):
+            await self.consume(handle, concurrency=8, wait=0.01)
+        self.assertIn(new_claims, [[0], [1]])  # one may have begun before the stall
 
 
 class RunningAlone:
@@ -95,8 +99,8 @@ class RunningAlone:
         """Lets the first message start before the second one arrives. It would be given back otherwise."""
 
         def hold(action: str, _body: bytes) -> None:
-            while action == "claims" and len(self.proxy.bodies("claims")) == 2 and not started:
-                Event().wait(0.002)
+            if action == "claims" and len(self.proxy.bodies("claims")) == 2:
+                block_until(lambda: started)
 
         self.proxy.intercept = hold
 
@@ -128,11 +132,11 @@ class RunningAlone:
             attempts.add(message.attempt)
             if body == "slow":
                 await self.until(lambda: logs.output)
-                await asyncio.sleep(0.1)
+                await give_faults_time(0.1)
             elif body in "xy":
                 claims = len(self.proxy.bodies("claims"))
                 in_flight = self.in_flight()
-                await asyncio.sleep(0.1)
+                await give_faults_time(0.1)
                 claimed_while_alone.append(len(self.proxy.bodies("claims")) - claims + in_flight - 1)
             else:
                 await self.until(lambda: {"+a", "+b"} <= set(events))
@@ -190,9 +194,7 @@ class RunningAlone:
         """The handler of `first` waits for that of `second`, in another consumer. Returns the client's warnings."""
         await self.split_queue()
         self.mark("x")
-        skipped = 0
-        clock = SimpleNamespace(monotonic=lambda: time.monotonic() + skipped, sleep=time.sleep)
-        self.enterContext(patch("spillway._handling.isolation.time", clock))
+        clock = Clock(self, "_handling.isolation", frozen=True)
         started, warnings = [], []
         self.client.on_warning = warnings.append
 
@@ -210,10 +212,10 @@ class RunningAlone:
                 await self.until(lambda: started)
                 await self.send(second)
                 await self.until(lambda: any(turn.pauses_all() for turn in isolation._turns.copy().values()))
-                skipped = 30
-                await asyncio.sleep(0.3)
+                clock.advance(59)
+                await give_faults_time(0.3)
                 self.assertEqual(started, [first])
-                skipped = 60
+                clock.advance(1)
                 await self.until(lambda: second in started)
             finally:
                 for consumer in consumers:
@@ -322,10 +324,10 @@ class RunningAlone:
         advance, handler = self.inject_clock(), self.hanging_handler()
         self.hold_second_claim(handler.messages)
         with self.assertLogs("spillway") as logs:
-            async with self.running(handler, concurrency=3, max_messages=1, timeout=10, default_backoff=False):
+            async with self.running(handler, concurrency=3, max_messages=1, timeout=100, default_backoff=False):
                 for count in (1, 2):
                     await self.until(lambda count=count: len(handler.messages) == count and logs.output)
-                    advance(10)
+                    advance(100)
                     await self.until(handler.messages[-1].cancelled.is_set)
                     advance(5)
                 await self.until(lambda: len(handler.messages) == 3)
@@ -387,7 +389,7 @@ class LastAttempts(TriggerSupport):
         async def handle(message: Message) -> None:
             seen.append(f"+{message.body.decode()}")
             await self.until(refused.is_set)
-            await asyncio.sleep(0.05)
+            await give_faults_time()
             seen.append(f"-{message.body.decode()}")
 
         webhook = self.webhook(handle)
@@ -398,7 +400,8 @@ class LastAttempts(TriggerSupport):
             second = asyncio.create_task(self.post(webhook, events[1]))
             await self.until(lambda: logs.output)
             self.assertEqual((await self.post(webhook, events[2])).status, 429)
-            await asyncio.sleep(0.05)
+            if not as_batches:  # a job that has waited for a while is excused, and is extended when it starts
+                await self.until(lambda: any("count_delivery" in request for request in self.proxy.bodies("extend")))
             refused.set()
             await asyncio.gather(first, second)
             await webhook.ajoin()
@@ -407,6 +410,8 @@ class LastAttempts(TriggerSupport):
         self.assertEqual(seen, ["+job", "-job", "+x", "-x", "+b", "-b"])
 
     async def test_webhook_runs_a_job_alone(self) -> None:
+        release = isolation.release  # `ajoin` must wait for it, or the next job would be refused
+        self.enterContext(patch.object(isolation, "release", lambda job: block_for_faults() or release(job)))
         await self.check_webhook(as_batches=False)
         self.assertEqual([request["visibility_timeout"] for request in self.plain_extensions()], [600])
 

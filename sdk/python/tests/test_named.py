@@ -16,12 +16,14 @@ from spillway import (
     Producer,
     read,
 )
+from timing import be_patient
 
 NAME = "cart/../4 2+%é&=?"
 
 
 class NamedTest(unittest.TestCase):
     def setUp(self) -> None:
+        be_patient(self)
         self.faults: list[str] = []
         self.client = Client(os.environ["SPILLWAY_ENDPOINT"], token=os.environ["SPILLWAY_TOKEN"], sign=self.inject)
         self.topic = self.id()

@@ -6,7 +6,6 @@ import unittest
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from threading import Event
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -22,24 +21,16 @@ from spillway import (
 )
 from spillway._consuming.slots import Share, SlotScheduler
 from support import ENDPOINT, Awaited, Reply, both_flavors
+from timing import give_faults_time, next_tick
 
 
 class Priorities:
-    """Each source has a topic of its own. The consumer's clock moves only when a test changes `now`."""
+    """Each source has a topic of its own. The consumer's clock moves only when a test calls `advance`."""
 
     async def asyncSetUp(self) -> None:
         await super().asyncSetUp()
-        self.now, self.sources, self.started = 1000.0, [], []
-        clock = SimpleNamespace(monotonic=lambda: self.now, sleep=Event().wait)
-        self.enterContext(patch("spillway._consuming.pool.time", clock))
-        self.enterContext(
-            patch.multiple("spillway._consuming.dispatch", time=clock, MAX_CHECK_INTERVAL=0.005, CLAIM_LINGER=0)
-        )
-        self.enterContext(
-            patch.multiple(
-                "spillway._consuming.claims", time=clock, MAX_EXTEND_TICK=0.005, ACK_WAIT_BUSY=0, FAILURE_GRACE=0
-            )
-        )
+        self.advance, self.sources, self.started = self.inject_clock(frozen=True), [], []
+        self.keep_horizon()
 
     async def add(self, name: str, count: int = 0, weight: int | None = None, **config: object) -> None:
         topic = f"{self.topic}.{name}"
@@ -89,7 +80,7 @@ class Priorities:
         await self.add("a")
         await self.add("b", 3, ordering="key")
         blocked = self.hanging_handler()
-        async with self.running(lambda m: blocked(m) if m.body == b"b1" else asyncio.sleep(0)) as consumer:
+        async with self.running(lambda m: blocked(m) if m.body == b"b1" else next_tick()) as consumer:
             await self.until(lambda: blocked.messages and consumer.health().waiting == 1)
             await self.send("a", 3)
             await self.until(lambda: consumer.health().waiting == 2)
@@ -105,7 +96,7 @@ class Priorities:
             await self.until(lambda: blocked.messages)
             await self.send("a", 1)
             await self.until(lambda: consumer.health().waiting)
-            self.now += 300
+            self.advance(300)
             await self.until(lambda: self.proxy.bodies("release") and self.proxy.bodies("extend"))
             self.assertEqual((consumer.health().active, consumer.health().waiting), (1, 0))
             self.assertEqual(len(self.proxy.bodies("claims")), 3)
@@ -123,10 +114,10 @@ class Priorities:
             await self.admin.call("PATCH", f"/v1/topics/{self.topic}.a/subscriptions/a", limit)
             await self.send("a", 5)
             await self.until(lambda: consumer.health().waiting)
-            self.now += 2
-            await asyncio.sleep(0.03)
+            self.advance(2)
+            await give_faults_time()
             self.assertEqual(consumer.health().waiting, 1)
-            self.now += 1
+            self.advance(1)
             await self.until(lambda: self.proxy.bodies("release"))
             blocked.resume.set()
             await self.until(lambda: self.order() == "bbb")
@@ -142,8 +133,8 @@ class Priorities:
             await self.send("b", 3)
             await self.until(lambda: deferred.called)  # its poll has ended
             await self.send("a", 10)
-            self.now += 5
-            await asyncio.sleep(0.03)
+            self.advance(5)
+            await give_faults_time()
             self.assertEqual(consumer.health().waiting, 0)
             blocked.resume.set()
             await self.until(lambda: len(self.started) == 13)
@@ -194,7 +185,7 @@ class Priorities:
         with self.assertLogs("spillway"):
             async with self.running(None) as consumer:
                 await self.until(hanging.is_set)
-                self.now += 1
+                self.advance(1)
                 await self.until(lambda: self.order() == "bbb" and consumer.health().state == "retrying")
                 resume.set()
 
@@ -213,7 +204,7 @@ class Priorities:
         with self.assertLogs("spillway"):
             async with self.running(blocked, concurrency=3, timeout=1) as consumer:
                 await self.until(lambda: len(blocked.messages) == 3)
-                self.now += 2
+                self.advance(2)
                 await self.until(lambda: consumer.health().state == "stalled")
                 consumer.stop()
                 blocked.resume.set()

@@ -243,6 +243,7 @@ class Producing:
         await self.result(self.producer().send(path))
         await self.fill()
         await self.consume(handle)
+        # Allocations do not depend on the machine. Five parts hold a chunk each, and this is a third of the body.
         self.assertLess(tracemalloc.get_traced_memory()[1], 12 << 20)
         [(message, digest)], body = received, path.read_bytes()
         self.assertEqual((message.size, digest), (len(body), hashlib.sha256(body).digest()))

@@ -140,7 +140,7 @@ class Proxies:
             ("socks5://", socks_handshake, 60, "(?i:.*connection refused)"),
             ("socks5://", web_page, 60, "(?i:.*(invalid data|unexpected))"),
             ("http://", web_page, 60, "."),
-            ("socks5://", silent, 0.3, ".*timed out"),
+            ("socks5://", silent, 0.05, ".*timed out"),
         ]:
             admin = self.through(prefix + await self.tunnel(handshake), "https://127.0.0.1:1")
             with (

@@ -11,6 +11,7 @@ from typing import Any
 from spillway import Client, DroppedError, Message, RewoundError, SpillwayError, aread, read
 from spillway._reading.positions import PagePositions, parse_position
 from support import Awaited, Proxy, Reply, both_flavors, json_reply
+from timing import unless_hung
 
 VECTORS = json.loads((Path(__file__).resolve().parents[2] / "testdata/read-positions.json").read_text())
 
@@ -141,7 +142,7 @@ class Reading:
     async def test_stop_interrupts_a_poll(self) -> None:
         reader, task = await self.hanging_reader("poll")
         reader.stop()
-        self.assertEqual(await asyncio.wait_for(task, 30), [])
+        self.assertEqual(await unless_hung(task), [])
 
     async def test_stop_interrupts_a_download(self) -> None:
         await self.send("a")
@@ -152,7 +153,7 @@ class Reading:
         self.proxy.relay = lambda request, body: page if "/records" in request.path else request.ask_server(body)
         reader, task = await self.hanging_reader("object")
         reader.stop()
-        self.assertEqual(await asyncio.wait_for(task, 20), [])
+        self.assertEqual(await unless_hung(task), [])
 
     async def test_close_stops_only_following_readers(self) -> None:
         await self.send("a", "b")
@@ -160,7 +161,7 @@ class Reading:
         await self.take(finite, 1)
         _, task = await self.hanging_reader("poll")
         await (self.admin.close if self.threaded else self.admin.aclose)()
-        self.assertEqual(await asyncio.wait_for(task, 30), [])
+        self.assertEqual(await unless_hung(task), [])
         self.assertEqual([m.body for m in await self.take(finite, 1)], [b"b"])
 
 

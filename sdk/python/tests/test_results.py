@@ -10,7 +10,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
-from threading import Event
 from typing import Any
 from unittest.mock import patch
 
@@ -25,11 +24,13 @@ from spillway import (
     Source,
     UnavailableError,
 )
+from spillway._handling.result_acks import ResultAcks
 from spillway._handling.results import ResultEncoder
 from spillway._runtime import run_blocking
 from spillway._telemetry.trace_context import handled
 from spillway.testing import make_message, run_handler
-from support import Awaited, Reply, both_flavors, s3_failure
+from support import Awaited, Reply, both_flavors, is_cancelled_unseen, s3_failure
+from timing import block_until, unless_hung
 
 MIB = 1 << 20
 
@@ -192,8 +193,7 @@ class ConsumerResults(ResultSupport, TriggerSupport):
         def slow_put(*_: object) -> None:
             advance(100)
             seen = len(checks)
-            while len(checks) < seen + 3:
-                Event().wait(0.002)
+            block_until(lambda: len(checks) >= seen + 3)
 
         self.proxy.relay_objects("PUT", slow_put)
 
@@ -261,7 +261,13 @@ class ConsumerResults(ResultSupport, TriggerSupport):
 
     async def test_unavailable_topic_keeps_the_claim_and_stops_claiming(self) -> None:
         await self.jobs("a")
-        advance, attempts = self.inject_clock(), []
+        advance, attempts, backed_up, is_backed_up = self.inject_clock(), [], [], ResultAcks.is_backed_up
+
+        def record(results: ResultAcks) -> bool:  # the thread that claims calls it, so no claim is under way then
+            backed_up.append(is_backed_up(results))
+            return backed_up[-1]
+
+        self.enterContext(patch.object(ResultAcks, "is_backed_up", record))
 
         async def handle(message: Message) -> Result:
             attempts.append(message.attempt)
@@ -270,7 +276,7 @@ class ConsumerResults(ResultSupport, TriggerSupport):
 
         with self.assertLogs("spillway") as logs:
             async with self.running(handle) as consumer:
-                await self.until(lambda: len(self.proxy.bodies("ack")) >= 2)
+                await self.until(lambda: len(self.proxy.bodies("ack")) >= 2 and any(backed_up))
                 self.assertEqual(consumer.health().state, "retrying")
                 claims, acks = len(self.proxy.bodies("claims")), len(self.proxy.bodies("ack"))
                 advance(300)
@@ -341,8 +347,7 @@ class ConsumerResults(ResultSupport, TriggerSupport):
 
         async def handle(message: Message) -> Result:
             advance(700)
-            while vars(message).get("_cancelled") is None or not Event.is_set(message.cancelled):
-                Event().wait(0.002)
+            block_until(lambda: is_cancelled_unseen(message))
             return Result("late")
 
         self.proxy.seen.clear()
@@ -376,7 +381,7 @@ class ConsumerResults(ResultSupport, TriggerSupport):
             await self.admin.seal_topic(other)
             await self.until(lambda: b"low" in handled)
             await self.unblock()
-            await asyncio.wait_for(running, 60)
+            await unless_hung(running)
         self.assertEqual(sorted(await self.stored()), [b"a1", b"a2"])
 
 

@@ -5,18 +5,20 @@ import math
 import queue
 import select
 import threading
-import time
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 from unittest.mock import patch
 from urllib.parse import parse_qsl
 
+import spillway._jobs.waiter
 from programs import ProgramTest
 from spillway import AuthError, InvalidArgumentError, NotFoundError, SpillwayError, WaitTimeoutError
+from spillway._handling.cancellation import wait_unless_cancelled
 from spillway._jobs.waiter import MAX_IDS_BYTES, Waiter
 from spillway._runtime import in_thread
 from support import ProxyHandler, Reply, api_failure, both_flavors, json_reply
+from timing import Clock, real_time
 
 FINISHED = {"state": "finished"}
 
@@ -26,7 +28,7 @@ class Held:
     """A request that the proxy has not responded to."""
 
     query: dict[str, str]
-    arrived_at: float = field(default_factory=time.monotonic)
+    arrived_at: float = field(default_factory=real_time)
     replies: queue.SimpleQueue[Reply] = field(default_factory=queue.SimpleQueue)
     was_aborted: bool = False
 
@@ -168,7 +170,7 @@ class SharedWaits:
         self.assertGreaterEqual(float(second.query["waited"]), 0.2)
         second.respond(retry_after=600)
         await self.until(lambda: self.waiters()[0]._idle)
-        began, new = time.monotonic(), self.wait("new")
+        began, new = real_time(), self.wait("new")
         third = await self.next_request()
         self.assertEqual(third.ids, ["old", "new"])
         self.assertLessEqual(float(third.query["waited"]), third.arrived_at - began + 0.001)
@@ -212,10 +214,13 @@ class SharedWaits:
         await self.assert_ended_after(1)
 
     async def test_last_check_is_at_the_deadline_and_leaves_other_waits_alone(self) -> None:
-        short, long = await self.wait_together("short", "long", short=1)
+        clock = Clock(self, "_jobs.waiter", frozen=True)
+        short, long = await self.wait_together("short", "long", short=0.125)
         first = await self.next_request()
-        self.assertLessEqual(float(first.query["wait"]), 1.001)
+        self.assertEqual(first.query["wait"], "0.125")
         first.respond(retry_after=600)
+        await self.until(lambda: len(self.waiters()[0]._idle) == 2)
+        clock.advance(0.125)
         last = await self.next_request()
         self.assertEqual((last.ids, last.query["wait"], short.done()), (["short"], "0", False))
         last.respond()
@@ -254,10 +259,14 @@ class SharedWaits:
                 await self.assert_ended_after(1)
 
     async def test_request_that_hangs_delays_no_timeout_and_is_aborted(self) -> None:
-        self.enterContext(patch.multiple("spillway._jobs.waiter", LAST_CHECK_TIMEOUT=1, MIN_ATTEMPT_TIMEOUT=600))
+        pause = self.enterContext(patch("spillway._jobs.waiter.wait_unless_cancelled", wraps=wait_unless_cancelled))
         with self.assertNoLogs("spillway"):
             waiting = self.wait("a", 0)
             held = await self.next_request()
+            await self.until(lambda: pause.await_args)
+            signal, seconds = pause.await_args.args
+            self.assertEqual(seconds, spillway._jobs.waiter.LAST_CHECK_TIMEOUT)
+            signal.set()  # as if that time had passed
             with self.assertRaisesRegex(WaitTimeoutError, "no_answer"):
                 await waiting
             await self.until(lambda: held.was_aborted)

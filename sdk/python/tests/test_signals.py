@@ -3,15 +3,17 @@
 import signal
 import socket
 import threading
-import time
 import unittest
 
+from patience import HANG
 from programs import ProgramTest
 from spillway import Client, Consumer
+from timing import be_patient, block_for_faults
 
 
 class Signals(unittest.TestCase):
     def test_signal_that_reaches_another_thread_stops_the_consumer(self) -> None:
+        be_patient(self)
         silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
         consumer = Consumer(Client(f"http://127.0.0.1:{silent.getsockname()[1]}"), "t", "s", lambda _: None)
         previous = signal.signal(signal.SIGUSR1, lambda *_: consumer.stop())
@@ -20,9 +22,9 @@ class Signals(unittest.TestCase):
 
         def signal_this_thread() -> None:
             with silent.accept()[0]:
-                time.sleep(0.1)  # the main thread is now waiting
+                block_for_faults(0.1)  # makes it likely that the main thread waits already
                 signal.pthread_kill(threading.get_ident(), signal.SIGUSR1)
-                if not returned.wait(20):
+                if not returned.wait(HANG):
                     rescued.set()
                     consumer.stop()
 

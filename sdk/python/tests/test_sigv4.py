@@ -20,6 +20,7 @@ from spillway._api.container_credentials import container_url, is_safe
 from spillway._http.exchanges import Request
 from spillway._http.urls import split_url
 from support import Proxy, json_reply
+from timing import be_patient
 
 PROXY = os.environ["SPILLWAY_IAM_ENDPOINT"]
 FUNCTION_URL = "https://abc.lambda-url.eu-north-1.on.aws/"
@@ -32,6 +33,7 @@ def credentials(key: str) -> Credentials:
 
 class SigV4Test(unittest.TestCase):
     def setUp(self) -> None:
+        be_patient(self)
         self.sent: list[str] = []  # for each request, the access key, or else the Authorization header
         environment = {"AWS_ACCESS_KEY_ID": "env", "AWS_SECRET_ACCESS_KEY": "secret/env", "AWS_REGION": "us-east-2"}
         self.enterContext(patch.dict(os.environ, environment | {"AWS_SESSION_TOKEN": "token/env"}, clear=True))
@@ -150,7 +152,7 @@ class SigV4Test(unittest.TestCase):
         client = Client(FUNCTION_URL, sign=lambda _, url, __: {"X-Fault": "by-reference"} if "/claims" in url else {})
         topic, large, received = self.id(), os.urandom(2 << 20), []
         client.create_topic(topic)
-        client.create_subscription(topic, "s")
+        client.create_subscription(topic, "s", visibility_timeout=600)
         Producer(client, topic).send(large).result()
         client.call("POST", f"/v1/topics/{topic}/seal")
         Consumer(client, topic, "s", lambda message: received.append(message.body == large), wait=0.1).run()

@@ -1,6 +1,5 @@
 """These run against a server behind a proxy that injects the fault named in the X-Fault header."""
 
-import asyncio
 import json
 import os
 import time
@@ -14,10 +13,12 @@ from typing import Any
 from unittest.mock import patch
 
 from spillway import Client, Consumer, DeadLetter, DroppedError, Message, Producer, Retry, SpillwayError, read
+from timing import Clock, be_patient, block_until, consumer_clock, next_tick
 
 
 class SpillwayTest(unittest.TestCase):
     def setUp(self) -> None:
+        be_patient(self)
         self.requests: dict[str, list[Any]] = {}  # request bodies, by the last element of the path
         self.faults: dict[str, list[str]] = {}
         self.client = Client(
@@ -53,9 +54,9 @@ class SpillwayTest(unittest.TestCase):
 
     def test_retries_honor_retry_after_and_store_once(self) -> None:
         self.faults["messages"] = ["throttle", "lose", "gateway", "entry"]
-        started = time.monotonic()
-        self.produce_and_seal(["a"])
-        self.assertGreaterEqual(time.monotonic() - started, 1)
+        with patch.object(self.client._runtime, "sleep") as sleep:
+            self.produce_and_seal(["a"])
+        self.assertEqual([call.args[0] >= 1 for call in sleep.await_args_list], [True, False, False, False])
         self.assertEqual((len(self.requests["messages"]), self.read_bodies()), (5, [b"a"]))
 
     def test_invalid_use_and_failed_requests_raise(self) -> None:
@@ -64,7 +65,7 @@ class SpillwayTest(unittest.TestCase):
         self.assertEqual(len(self.requests["rejected"]), 1)
         with self.assertRaisesRegex(ValueError, "http://"):
             Client("127.0.0.1:8080")
-        self.assertRaisesRegex(TypeError, "async", self.consumer, asyncio.sleep)
+        self.assertRaisesRegex(TypeError, "async", self.consumer, next_tick)
         self.faults["messages"] = ["throttle"]
         with self.assertRaisesRegex(SpillwayError, "^throttled"):
             Producer(replace(self.client, retry_for=0.5), self.topic).send("a").result()
@@ -85,7 +86,7 @@ class SpillwayTest(unittest.TestCase):
 
         self.produce_and_seal(["a", "b", "c"])
         handlers: list[Callable[[Message], object]]
-        handlers = [lambda _: asyncio.sleep(0), AsyncCallable(), generator, async_generator]
+        handlers = [lambda _: next_tick(), AsyncCallable(), generator, async_generator]
         for handler in handlers:
             with self.assertRaisesRegex(TypeError, "instead of doing its work"):
                 self.consumer(handler, concurrency=2).run()
@@ -161,20 +162,22 @@ class SpillwayTest(unittest.TestCase):
         self.assertTrue(self.read_bodies() == [body.encode() for body in bodies])
 
     def test_slow_handler_keeps_its_claim_and_blocks_no_other_key(self) -> None:
-        self.produce_and_seal(["a", "b", "c"], visibility_timeout=1, ordering="key")
-        overtaken, outcomes = Event(), []
+        self.produce_and_seal(["a", "b", "c"], ordering="key")
+        clock, overtaken, outcomes = consumer_clock(self), Event(), []
 
         def handle(m: Message) -> None:
             if m.body == b"c":
                 overtaken.set()
             if m.body == b"a":
                 outcomes.append(overtaken.wait(60))
-                while len(self.requests.get("extend", [])) < 4:
-                    time.sleep(0.01)
+                for count in range(1, 5):  # beyond the visibility timeout
+                    clock.advance(250)
+                    block_until(lambda count=count: len(self.requests.get("extend", [])) >= count)
+                outcomes.append(not m.cancelled)
 
         self.consumer(handle, concurrency=3, max_messages=1).run()
-        self.assertTrue(outcomes[0])
-        self.assertEqual(self.requests["extend"][0]["visibility_timeout"], 1)
+        self.assertEqual(outcomes, [True, True])
+        self.assertEqual(self.requests["extend"][0]["visibility_timeout"], 600)
 
     def test_failures_keep_the_order_of_a_key(self) -> None:
         self.client.create_topic("dead")
@@ -255,9 +258,7 @@ class SpillwayTest(unittest.TestCase):
     def test_message_that_expires_while_it_waits_is_released_unhandled(self) -> None:
         self.enterContext(patch("time.time", lambda: 0))  # the local clock is wrong
         self.enterContext(patch("spillway._consuming.claim_size.ClaimSizer.lookahead", return_value=10))
-        self.enterContext(patch("spillway._consuming.claim_size.MAX_HORIZON", 600))
-        clock = self.enterContext(patch("spillway._consuming.claims.time"))
-        clock.monotonic.side_effect = time.monotonic
+        clock = Clock(self, "_consuming.claims")
         self.client.create_subscription(self.topic, "s", visibility_timeout=600)
         with Producer(self.client, self.topic) as producer:
             for body, ttl in {"first": 3600, "expired": 600, "in time": 3600}.items():
@@ -267,7 +268,7 @@ class SpillwayTest(unittest.TestCase):
 
         def handle(m: Message) -> None:
             handled.append((m.body, m.attempt))
-            clock.monotonic.side_effect = lambda: time.monotonic() + 1000
+            clock.advance(1000)
 
         with self.assertLogs("spillway") as logs:
             self.consumer(handle).run()
@@ -277,15 +278,14 @@ class SpillwayTest(unittest.TestCase):
         self.assertEqual(handled, [(b"first", 1), (b"in time", 1), (b"expired", 1)])
 
     def test_reader_skips_a_message_that_expires_after_its_page_was_fetched(self) -> None:
-        real_time = time.time
-        self.enterContext(patch("time.time", lambda: real_time() - 3600))  # the local clock is wrong
+        wall_time = time.time
+        self.enterContext(patch("time.time", lambda: wall_time() - 3600))  # the local clock is wrong
         with Producer(self.client, self.topic) as producer:
             sent = [producer.send(body, ttl=ttl) for body, ttl in {"first": 600, "expired": 2, "in time": 600}.items()]
         log = read(self.client, self.topic)
         self.assertEqual(next(log).body, b"first")
         expires_at = datetime.fromisoformat(sent[1].result()["expires_at"]).timestamp()
-        while self.client.server_time() <= expires_at:
-            time.sleep(0.05)
+        block_until(lambda: self.client.server_time() > expires_at)
         self.assertEqual([m.body for m in log], [b"in time"])
 
     def test_reader_with_a_wrong_clock_estimate_loses_nothing(self) -> None:

@@ -4,8 +4,10 @@ import asyncio
 from threading import Event
 from unittest.mock import patch
 
+from patience import NEVER
 from spillway import Message, UnavailableError
 from support import ENDPOINT, Awaited, Reply, both_flavors
+from timing import next_tick, unless_hung
 
 UNAVAILABLE = (503, {}, b"")
 
@@ -35,7 +37,7 @@ class Stopping:
         running = asyncio.create_task(Awaited(consumer).run())
         await self.until(lambda: self.count(action) >= count)
         consumer.stop()
-        await asyncio.wait_for(running, 30)  # below the timeout of a request
+        await unless_hung(running)  # sooner than a request times out
 
     async def test_stop_during_a_failing_startup(self) -> None:
         self.break_server("s", hang=False)
@@ -53,7 +55,7 @@ class Stopping:
         self.break_server("s", hang=False)
         self.client.retry_for = 0
         with self.assertRaises(UnavailableError):
-            await self.consume(lambda _: asyncio.sleep(0))
+            await self.consume(lambda _: next_tick())
 
     async def test_stop_during_a_hanging_claim(self) -> None:
         await self.fill("a")
@@ -67,7 +69,7 @@ class Stopping:
         self.enterContext(patch("spillway._consuming.supervisor.STOP_TIMEOUT", 0.05))
         with self.assertLogs("spillway") as logs:
             async with self.running(
-                lambda _: asyncio.sleep(0, self.break_server("claims", "ack", hang=True)), drain_timeout=30
+                lambda _: next_tick(self.break_server("claims", "ack", hang=True)), drain_timeout=NEVER
             ):
                 await self.until(lambda: self.count("claims") == 2)
         self.assertIn("the claims of 1 messages are left to expire", logs.output[0])
@@ -101,7 +103,6 @@ class Stopping:
 
     async def test_drain_timeout_cancels_a_handler_and_releases_its_message(self) -> None:
         await self.fill("a")
-        self.enterContext(patch("spillway._consuming.supervisor.CANCEL_GRACE", 600))
 
         async def handle(message: Message) -> None:
             consumer.stop()
@@ -140,7 +141,7 @@ class Stopping:
         running = asyncio.create_task(Awaited(consumer).run())
         await self.until(downloading.is_set)
         consumer.stop()
-        await asyncio.wait_for(running, 30)
+        await unless_hung(running)
         self.assertEqual([request["count_delivery"] for request in self.proxy.bodies("release")], [False])
 
     async def give_up(self, hang: bool) -> None:
@@ -156,9 +157,9 @@ class Stopping:
                 consumer.stop()
                 raise ValueError
 
-        consumer = self.consumer(handle, drain_timeout=30)
+        consumer = self.consumer(handle, drain_timeout=NEVER)
         with self.assertLogs("spillway") as logs:
-            await asyncio.wait_for(Awaited(consumer).run(), 30)
+            await unless_hung(Awaited(consumer).run())
         self.assertEqual(sum("of 4 messages are left to expire" in line for line in logs.output), 1)
 
     async def test_failing_acks_and_releases_end_at_the_deadline(self) -> None:
@@ -176,7 +177,7 @@ class Stopping:
         async def handle(_: Message) -> None:
             consumer.stop()
             await self.until(lambda: clock.monotonic.call_count > 2)
-            skipped.append(20)  # more than the deadline
+            skipped.append(NEVER + 1)  # more than the deadline
 
         consumer = self.consumer(handle)
         await Awaited(consumer).run()

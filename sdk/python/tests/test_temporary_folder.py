@@ -1,6 +1,5 @@
 """A temporary folder that is missing, full or too small."""
 
-import asyncio
 import errno
 import io
 import json
@@ -19,6 +18,7 @@ from spillway import DeadLetter, Message, TemporaryFolderError
 from spillway._bodies.temporary_files import own_bytes, verdict_for
 from spillway.testing import make_message
 from support import Awaited, both_flavors
+from timing import next_tick, unless_hung
 
 VECTORS = json.loads((Path(__file__).resolve().parents[2] / "testdata/temporary-space.json").read_text())
 MIB = 1 << 20
@@ -70,7 +70,7 @@ class Workers(JobQueueSupport):
         await self.open(max_deliveries=1)
         job = await self.submit(body)
         with self.assertLogs("spillway"), self.assertRaises(TemporaryFolderError) as raised:
-            await asyncio.wait_for(Awaited(self.consumer(handle)).run(), 60)
+            await unless_hung(Awaited(self.consumer(handle)).run())
         status = await Awaited(job).status()
         self.assertEqual((status.state, status.attempts), ("pending", 0))
         return raised.exception
@@ -100,7 +100,7 @@ class Workers(JobQueueSupport):
 
     async def test_result_that_needs_a_missing_folder_ends_the_worker(self) -> None:
         self.remove_folder()
-        await self.assert_ends(lambda _: asyncio.sleep(0, Pipe(b"result")))
+        await self.assert_ends(lambda _: next_tick(Pipe(b"result")))
 
     async def test_full_folder_ends_the_worker(self) -> None:
         self.enterContext(patch("spillway._bodies.temporary_files._usages", set()))

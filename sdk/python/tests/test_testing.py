@@ -8,6 +8,7 @@ from datetime import UTC, date, datetime, timedelta
 
 from spillway import AsyncHandler, DeadLetter, Handler, Message, Postpone, Retry
 from spillway.testing import Outcome, arun_handler, cancel_job, make_message, run_handler
+from timing import hang, next_tick
 
 
 def raising(error: BaseException) -> list[Callable[[Message], object]]:
@@ -15,7 +16,7 @@ def raising(error: BaseException) -> list[Callable[[Message], object]]:
         raise error
 
     async def native(_: Message) -> None:
-        await asyncio.sleep(0)
+        await next_tick()
         raise error
 
     return [threaded, native]
@@ -129,7 +130,7 @@ class RunHandler(unittest.TestCase):
 
         async def native(message: Message) -> None:
             threading.Thread(target=cancel_job, args=(message,)).start()
-            await asyncio.sleep(60)
+            await hang()
 
         self.assertEqual(run_handler(threaded, make_message()), Outcome("cancelled"))
         outcome = run_handler(native, make_message())
@@ -174,5 +175,5 @@ class RunAsyncHandler(unittest.IsolatedAsyncioTestCase):
 
     async def test_timeout_of_the_test_is_not_an_outcome(self) -> None:
         with self.assertRaises(TimeoutError):
-            async with asyncio.timeout(0):
-                await arun_handler(lambda _: asyncio.sleep(60), make_message())
+            async with asyncio.timeout(0):  # noqa: TID251 - it has to expire
+                await arun_handler(lambda _: hang(), make_message())

@@ -6,7 +6,6 @@ import json
 import os
 import pickle
 import threading
-import time
 from datetime import UTC, datetime, timedelta
 from unittest.mock import patch
 
@@ -25,6 +24,7 @@ from spillway import (
     UnavailableError,
 )
 from support import TOKEN, ProxyHandler, Reply, both_flavors, json_reply, s3_failure
+from timing import give_faults_time
 
 BAD_GATEWAY = 502, {}, b""
 
@@ -106,21 +106,22 @@ class Jobs(TriggerSupport):
 
     async def test_failed_start_fails_the_invocation_whose_retry_runs_the_job(self) -> None:
         event = await self.job_event()
-        self.proxy.intercept = lambda *_: BAD_GATEWAY
+        advance = self.freeze_target_clock()
+        self.proxy.intercept = lambda *_: advance(300) or BAD_GATEWAY
         with self.assertRaises(UnavailableError):
-            await self.function(raising(AssertionError()))(event, 1)
+            await self.function(raising(AssertionError()))(event, 600)
+        self.assertEqual(len(self.proxy.bodies("extend")), 2)
         self.proxy.intercept = lambda *_: None
         await self.function(succeed)(event)
         self.assertEqual((self.proxy.bodies("release"), await self.state()), ([], "finished"))
 
     async def test_ack_is_retried_and_fails_the_invocation_before_its_deadline(self) -> None:
         event = await self.job_event()
-        self.proxy.intercept = lambda action, _: BAD_GATEWAY if action == "ack" else None
-        started = time.monotonic()
+        advance = self.freeze_target_clock()
+        self.proxy.intercept = lambda action, _: (advance(5) or BAD_GATEWAY) if action == "ack" else None
         with self.assertLogs("spillway"), self.assertRaises(UnavailableError):
-            await self.function(succeed)(event, 4)
-        self.assertGreater(len(self.proxy.bodies("ack")), 1)
-        self.assertLess(time.monotonic() - started, 30)  # the client's retry_for is 60
+            await self.function(succeed)(event, 15)
+        self.assertEqual(len(self.proxy.bodies("ack")), 3)  # the client's retry_for would allow 13
 
     async def test_outcomes_are_those_of_a_consumer(self) -> None:
         event = await self.job_event()
@@ -200,8 +201,14 @@ class Jobs(TriggerSupport):
 
     async def test_handler_is_cancelled_and_fails_before_the_functions_deadline(self) -> None:
         event = await self.job_event(backoff=[0])
+        advance = self.freeze_target_clock()
+
+        async def handle(message: Message) -> None:
+            advance(95)
+            await self.until_cancelled(message)
+
         with self.assertLogs("spillway"):
-            self.assertEqual(await self.function(self.until_cancelled)(event, 4), NO_FAILURES)
+            self.assertEqual(await self.function(handle)(event, 100), NO_FAILURES)
         [release] = self.proxy.bodies("release")
         self.assertIn("the function's timeout", release["reason"])
         self.assertEqual(attempt_of(await self.next_event()), 2)
@@ -209,12 +216,14 @@ class Jobs(TriggerSupport):
     async def test_job_is_released_although_its_handler_blocks_beyond_the_deadline(self) -> None:
         event, resume = await self.job_event(backoff=[0]), threading.Event()
         self.addCleanup(resume.set)
+        advance = self.freeze_target_clock()
 
         async def block(_: Message) -> None:
+            advance(97)
             resume.wait()
 
         with self.assertLogs("spillway"):
-            invocation = asyncio.ensure_future(self.function(block)(event, 4))
+            invocation = asyncio.ensure_future(self.function(block)(event, 100))
             self.assertEqual(attempt_of(await self.next_event()), 2)
             resume.set()
             await invocation
@@ -222,19 +231,24 @@ class Jobs(TriggerSupport):
 
     async def test_handler_is_cancelled_when_its_claim_ends_unless_it_has_extended_it(self) -> None:
         event = await self.job_event(backoff=[0])
-        event["Records"][0]["attributes"]["SpillwayJobTimeout"] = "2"
+        advance = self.freeze_target_clock()
+
+        async def outlast(message: Message) -> None:
+            advance(600)
+            await self.until_cancelled(message)
+
         with self.assertLogs("spillway") as logs:
-            await self.function(self.until_cancelled)(event)
+            await self.function(outlast)(event, 3600)
         self.assertIn("the job's claim ended", "".join(logs.output))
         self.assertEqual(self.proxy.bodies("ack"), [])
 
         async def extend(message: Message) -> None:
-            await message.aextend(timedelta(minutes=10))
-            await asyncio.sleep(2.5)
+            await message.aextend(timedelta(minutes=20))
+            advance(1199)
+            await give_faults_time()
 
-        event = await self.next_event()
-        event["Records"][0]["attributes"]["SpillwayJobTimeout"] = "2"
-        await self.function(extend)(event)
+        await self.function(extend)(await self.next_event(), 3600)
+        self.assertEqual([request["visibility_timeout"] for request in self.plain_extensions()], [1200])
         self.assertEqual((len(self.proxy.bodies("ack")), await self.state()), (1, "finished"))
 
     async def test_extending_a_lost_claim_cancels_the_handler(self) -> None:

@@ -20,6 +20,7 @@ from unittest.mock import patch
 import httpx
 from google_crc32c import value as crc32c
 
+from patience import HANG
 from spillway import Client, InvalidArgumentError, SpillwayError
 from spillway._bodies.crc32c import format_checksum
 from spillway._bodies.transfer_slots import MAX_PARALLEL, TransferSlots
@@ -28,6 +29,7 @@ from spillway._http.blocking import Connection, current_attempt
 from spillway._runtime import start_thread
 from spillway.errors import new_error
 from support import ENDPOINT, Awaited, ProxyHandler, Reply, api_failure, both_flavors, flip_bit, json_reply, s3_failure
+from timing import block_until, shorten_backoff
 
 PART = 8 << 20
 BODY = random.Random(0).randbytes(2 * PART + 5)  # the smallest body with three parts
@@ -89,6 +91,7 @@ class Uploading:
         failures = [(503, {}, b""), s3_failure(403, "AccessDenied"), s3_failure(400, "ExpiredToken")]
         failures += [s3_failure(409, "ConditionalRequestConflict"), s3_failure(400, "BadDigest")]
         self.fail_puts(5, *failures)
+        shorten_backoff(self)
         await self.result(self.producer().send(BODY))
         self.assertEqual(self.puts(), [*[5] * 6, PART, PART])
         await self.assert_stored(BODY)
@@ -132,21 +135,28 @@ class Uploading:
         self.assertEqual([step for step in self.steps() if step != "sign"], ["start", "abort"] * 2)
 
     async def test_wait_for_a_response_doubles_after_a_timeout(self) -> None:
-        waits, proceed = [], Event()
+        waits, held, proceed = [], [], Event()
         self.addCleanup(proceed.set)
 
         def record(connection: Connection, get: Callable[..., object] = Connection.getresponse) -> object:
             request = current_attempt.get().request
             if request.method == "PUT":
                 waits.append(request.timeout)
-                request.timeout = 0.01 if len(waits) < 3 else request.timeout
+                if len(waits) < 3:
+                    block_until(lambda: len(held) == len(waits))
+                    request.timeout = 0.01
             return get(connection)
+
+        def hold_two(*_: object) -> None:
+            if len(held) < 2:
+                held.append(True)
+                proceed.wait()
+                raise ConnectionError
 
         self.enterContext(patch.object(Connection, "getresponse", record))
         clock = self.enterContext(patch("spillway._bodies.uploads.time"))
         clock.monotonic.side_effect = [0, 7, 0, 7, 0, 1000]  # the start and the end of sending, for each attempt
-        silent = iter([True, True])
-        self.proxy.relay_objects("PUT", lambda *_: (500, {}, b"") if next(silent, False) and proceed.wait(60) else None)
+        self.proxy.relay_objects("PUT", hold_two)
         await Awaited(self.connect(self.proxy.url, stall_timeout=100)).upload(self.topic, "a")
         self.assertEqual(waits, [107, 2 * 107, 4 * 500])
 
@@ -258,7 +268,7 @@ class Uploading:
     async def test_create_upload_needs_no_token(self) -> None:
         presigned = await self.admin.create_upload(self.topic, 3, checksum=format_checksum(crc32c(b"abc")))
         headers = presigned["headers"] | {"Content-Type": "image/png"}
-        with httpx.Client(trust_env=False) as browser:
+        with httpx.Client(trust_env=False, timeout=HANG) as browser:
             responses = [
                 browser.request(presigned["method"], presigned["url"], headers=headers, content=content)
                 for content in (b"abd", b"abc")
@@ -317,8 +327,7 @@ class SlotsTest(unittest.TestCase):
             slots.acquire(huge)
         for transfer in (huge, small):
             waiting.append(start_thread(lambda transfer=transfer: slots.acquire(transfer)))
-            while len(slots._waiting) < len(waiting):
-                Event().wait(0.001)
+            block_until(lambda: len(slots._waiting) == len(waiting))
         slots.release(huge, succeeded=True)
         waiting[1].result(60)
         huge.set_result(EOFError())

@@ -23,6 +23,7 @@ class Waiting:
         await self.admin.create_topic(self.results)
         await self.admin.create_topic(dead)
         defaults = {"result_topic": self.results, "result_lookup": 600, "dead_letter_topic": dead, "max_deliveries": 5}
+        defaults["visibility_timeout"] = 600
         await self.admin.create_subscription(self.topic, "s", **defaults | config)
 
     async def send(self, body: str, **options: object) -> str:
@@ -48,7 +49,7 @@ class Waiting:
     async def test_delayed_job_with_a_large_result(self) -> None:
         await self.admin.update_topic(self.topic, delays="allowed")
         await self.subscribe()
-        id = await self.send("large", delay=1)
+        id = await self.send("large", delay=0.2)
         async with self.running(handle):
             job = await self.admin.wait_for_result(self.topic, "s", id, self.results, timeout=timedelta(minutes=1))
         self.assertTrue(job.result.body == LARGE)

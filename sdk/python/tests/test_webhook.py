@@ -15,10 +15,13 @@ from unittest.mock import patch
 from fastapi import FastAPI
 from trigger_support import KEY, SECRET, TriggerSupport, attempt_of, batch_event, signed
 
-from spillway import DeadLetter, Message, Postpone, Retry, SpillwayError, Webhook
+from patience import NEVER
+from programs import program_environment
+from spillway import DeadLetter, JobReference, Message, Postpone, Retry, SpillwayError, Webhook
 from spillway._triggers.web import MAX_BODY_BYTES
 from spillway.types import Json
 from support import both_flavors
+from timing import eventually, give_faults_time
 
 OTHER_SECRET = "whsec_" + "A" * 32
 
@@ -61,7 +64,7 @@ class Batches(TriggerSupport):
 
         async def handle(message: Message) -> None:
             body = message.body.decode()
-            await asyncio.sleep(0.05)
+            await give_faults_time()
             calls.append((body, message.attempt, len(self.proxy.bodies("release"))))
             if error := errors.pop(body, None):
                 raise error
@@ -196,15 +199,17 @@ class Batches(TriggerSupport):
         self.assertEqual(failed_ids(await self.function(handle)(batch_event("a"))), [])
 
     async def test_functions_deadline_keeps_the_earlier_successes(self) -> None:
+        advance = self.freeze_target_clock()
         handled: list[str] = []
 
         async def handle(message: Message) -> None:
             handled.append(message.id)
             if message.id == "b":
+                advance(95)
                 await self.until_cancelled(message)
 
         with self.assertLogs("spillway"):
-            response = await self.function(handle)(batch_event("a", "b", "c"), 2)
+            response = await self.function(handle)(batch_event("a", "b", "c"), 100)
         self.assertEqual((handled, failed_ids(response)), (["a", "b"], ["b", "c"]))
         timed_out, unstarted = response["spillwayReleases"]
         self.assertNotIn("countDelivery", timed_out)
@@ -233,7 +238,7 @@ class Webhooks(TriggerSupport):
         handled: list[int] = []
 
         async def handle(message: Message) -> None:
-            await asyncio.sleep(0.03 * (3 - message.json()))
+            await give_faults_time(0.03 * (3 - message.json()))
             handled.append(message.json())
 
         webhook, framework = self.webhook(handle), FastAPI()
@@ -294,9 +299,7 @@ class Webhooks(TriggerSupport):
         webhook = self.webhook(handler, drain_timeout=None)
         await self.post(webhook, event)
         stopping = asyncio.ensure_future(webhook.astop())
-        async with asyncio.timeout(60):
-            while (await self.post(webhook, event)).status != 429:
-                await asyncio.sleep(0.01)
+        await eventually(lambda: self.post(webhook, event), lambda response: response.status == 429)
         self.assertFalse(stopping.done())
         handler.resume.set()
         await stopping
@@ -346,16 +349,20 @@ class Webhooks(TriggerSupport):
         await webhook.ajoin()
         self.assertEqual((len(self.proxy.bodies("release")), self.proxy.bodies("ack")), (1, []))
 
-    async def run_process(self, event: Json, ending: str) -> None:
-        """Runs a process that accepts a job, and ends while its handler runs."""
+    async def run_process(self, event: Json, ending: str) -> JobReference:
+        """Runs a process that accepts a job, and ends while its handler runs. Returns the job."""
         program = f"""
             import asyncio, json, os, sys, threading
+            import patience
             from spillway import Webhook
+            patience.lengthen_limits()
             body, started = sys.stdin.buffer.read(), threading.Event()
             def wait(message):
+                print(message.job_reference().to_json(), flush=True)
                 started.set()
                 message.cancelled.wait()
             async def sleep(message):
+                print(message.job_reference().to_json(), flush=True)
                 started.set()
                 await asyncio.sleep(600)
             webhook = Webhook({"wait" if self.threaded else "sleep"}, secret=sys.argv[1])
@@ -367,17 +374,19 @@ class Webhooks(TriggerSupport):
         """
         body = json.dumps(event).encode()
         command = [sys.executable, "-c", textwrap.dedent(program), SECRET, json.dumps(signed(body))]
-        result = await asyncio.to_thread(subprocess.run, command, input=body, capture_output=True, timeout=120)
+        result = await asyncio.to_thread(
+            subprocess.run, command, input=body, capture_output=True, timeout=NEVER, env=program_environment()
+        )
         self.assertEqual(result.returncode, 0, result.stderr)
+        return JobReference.from_json(result.stdout)
 
     async def test_exit_without_a_stop_releases_the_jobs_uncounted(self) -> None:
         await self.run_process(await self.job_event(), "return")
         self.assertEqual(attempt_of(await self.next_event()), 1)
 
     async def test_job_is_retried_after_a_crash(self) -> None:
-        event = await self.job_event(backoff=[0])
-        event["Records"][0]["attributes"]["SpillwayJobTimeout"] = "2"
-        await self.run_process(event, "os._exit(0)")
+        job = await self.run_process(await self.job_event(backoff=[0]), "os._exit(0)")
+        await self.admin.extend_job(job, 1)  # as if its time had almost ended
         self.assertEqual(attempt_of(await self.next_event()), 2)
 
     async def test_only_authentic_requests_reach_the_handler(self) -> None:

@@ -7,17 +7,21 @@ import socket
 import time
 from base64 import b64encode
 from collections.abc import Awaitable, Callable
+from functools import partial
 from socketserver import ThreadingMixIn
 from threading import Thread
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 import uvicorn
 
+from patience import NEVER
 from spillway import Client, LambdaHandler, Message, Producer, Webhook
 from spillway.types import Json
 from support import ENDPOINT, TOKEN, Flavor
+from timing import TICK, Clock, eventually
 
 KEY = b"0123456789abcdef0123456789abcdef"
 SECRET = "whsec_" + b64encode(KEY).decode()
@@ -26,7 +30,7 @@ Handle = Callable[[Message], Awaitable[object]]
 
 
 class ThreadingWSGIServer(ThreadingMixIn, WSGIServer):
-    daemon_threads = True
+    daemon_threads, request_queue_size = True, 128
 
     def handle_error(self, *_: object) -> None:
         """The trigger disconnects when a test deletes it."""
@@ -66,6 +70,12 @@ class TriggerSupport:
 
     subscription = "s"
 
+    def freeze_target_clock(self: Any) -> Callable[[float], None]:
+        """Returns a function that advances the clock of functions and webhooks, which stands still otherwise."""
+        self.enterContext(patch("spillway._triggers.handler_calls.MAX_CHECK_INTERVAL", TICK))
+        triggers = (f"_triggers.{name}" for name in ("handler_calls", "target", "batch_run"))
+        return Clock(self, *triggers, "_jobs.jobs", "_consuming.settler", frozen=True).advance
+
     def handler(self: Any, handle: Handle) -> Any:  # noqa: ANN401
         return (lambda message: asyncio.run(handle(message))) if self.threaded else handle
 
@@ -99,7 +109,8 @@ class TriggerSupport:
 
     async def serve_asgi(self: Any, application: object) -> str:
         listener = socket.create_server(("127.0.0.1", 0))
-        server = uvicorn.Server(uvicorn.Config(application, lifespan="on", log_config=None, access_log=False))
+        config = uvicorn.Config(application, lifespan="on", log_config=None, access_log=False, timeout_keep_alive=NEVER)
+        server = uvicorn.Server(config)
         serving = asyncio.create_task(server.serve([listener]))
 
         async def shut_down() -> None:
@@ -115,7 +126,7 @@ class TriggerSupport:
         """Creates the subscription, and its dead-letter topic."""
         self.dead_letters = f"{self.topic}.dead"
         await self.admin.create_topic(self.dead_letters)
-        config = {"max_deliveries": 5, "dead_letter_topic": self.dead_letters} | config
+        config = {"visibility_timeout": 600, "max_deliveries": 5, "dead_letter_topic": self.dead_letters} | config
         await self.admin.create_subscription(self.topic, self.subscription, **config)
 
     async def send(self: Any, body: str | bytes, **options: object) -> str:
@@ -159,16 +170,11 @@ class TriggerSupport:
         return status["state"]
 
     async def until_finished(self: Any, *message_ids: str) -> None:
-        async with asyncio.timeout(60):
-            for message_id in message_ids:
-                while await self.state(message_id) != "finished":
-                    await asyncio.sleep(0.02)
+        for message_id in message_ids:
+            await eventually(partial(self.state, message_id), lambda state: state == "finished")
 
     async def dead_letter(self: Any) -> Message:
-        async with asyncio.timeout(60):
-            while not (messages := await self.admin.peek(self.dead_letters)):
-                await asyncio.sleep(0.02)
-        return messages[0]
+        return (await eventually(lambda: self.admin.peek(self.dead_letters)))[0]
 
 
 def attempt_of(event: Json) -> int:
