@@ -16,6 +16,9 @@ from threading import Event, Thread
 from typing import Any
 from unittest.mock import patch
 
+import urllib3
+
+from patience import HANG
 from spillway import AsyncClient, AsyncConsumer, AsyncProducer, Client, Consumer, Message, Producer, aread, read
 from spillway._consuming.claim_size import MAX_HORIZON
 from spillway._http.exchanges import Request
@@ -111,6 +114,12 @@ def self_signed(folder: str) -> ssl.SSLContext:
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(f"{folder}/cert", f"{folder}/key")
     return tls
+
+
+def fetch(url: str) -> bytes:
+    """Downloads a URL without the SDK."""
+    with urllib3.PoolManager() as pool:
+        return pool.request("GET", url, retries=False, timeout=HANG).data
 
 
 def json_reply(value: object, status: int = 200) -> Reply:

@@ -111,6 +111,7 @@ class Consuming:
         await self.fill(max_deliveries=1, dead_letter_topic=f"{self.topic}.dead")
         self.client.sign = lambda _, url, __: {"X-Fault": "by-reference" * ("/claims" in url)}
         self.enterContext(patch("spillway._handling.received.download", side_effect=[error, b"body"]))
+        self.skip_delays()
         attempts = []
         with self.assertLogs("spillway"):
             await self.consume(lambda message: next_tick(attempts.append(message.attempt)))

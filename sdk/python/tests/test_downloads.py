@@ -14,16 +14,14 @@ from threading import Barrier, Event
 from typing import Any
 from unittest.mock import patch
 
-import httpx
 from google_crc32c import value as crc32c
 from urllib3 import HTTPResponse
 
-from patience import HANG
 from spillway import Message, SpillwayError
 from spillway._bodies.crc32c import format_checksum
 from spillway._http.blocking import DOWNLOAD_READ_BYTES
 from spillway.testing import make_message, run_handler
-from support import ProxyHandler, Reply, both_flavors, flip_bit, json_reply, s3_failure
+from support import ProxyHandler, Reply, both_flavors, fetch, flip_bit, json_reply, s3_failure
 from timing import block_for_faults, block_until, give_faults_time
 
 RANGE = 100_000
@@ -281,7 +279,7 @@ class Downloading:
         async def assert_url(renewals: int) -> None:
             await self.store()
             url = await self.handle(lambda message: self.call(message, "url"))
-            self.assertTrue(httpx.get(url, trust_env=False, timeout=HANG).content == BODY)
+            self.assertTrue(fetch(url) == BODY)
             self.assertEqual((self.renewals(), self.ranges()), (renewals, []))
 
         await assert_url(0)

@@ -9,7 +9,7 @@ import httpx
 
 from patience import HANG
 from spillway import ConflictError, JobReference, Message, NotFoundError, Result
-from support import ENDPOINT, TOKEN, Awaited, Reply, both_flavors, json_reply
+from support import ENDPOINT, TOKEN, Awaited, Reply, both_flavors, fetch, json_reply
 from timing import shorten_backoff
 
 MIB = 1 << 20
@@ -59,9 +59,7 @@ class FinishedJobs:
             if size > MIB:
                 with patch("spillway._bodies.downloads.MIN_URL_LIFETIME", 3600):  # forces a renewal
                     url = await message.aurl()
-                self.assertEqual(
-                    len((await asyncio.to_thread(httpx.get, url, trust_env=False, timeout=HANG)).content), size
-                )
+                self.assertEqual(len(await asyncio.to_thread(fetch, url)), size)
                 self.assertIn("references", proxy.bodies("extend")[-1])
             await container.extend_job(job, 3600)
             for _ in range(2):  # a repeat adds no result

@@ -21,7 +21,6 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from trigger_support import NO_FAILURES, TriggerSupport
 
-from patience import HANG
 from programs import ProgramTest
 from spillway import (
     AuthError,
@@ -37,7 +36,7 @@ from spillway import (
     WaitTimeoutError,
 )
 from spillway._jobs.job_queues import BaseWorker, WorkerOptions
-from support import Awaited, Reply, api_failure, both_flavors, json_reply
+from support import Awaited, Reply, api_failure, both_flavors, fetch, json_reply
 from timing import unless_hung
 
 MIB = 1 << 20
@@ -215,7 +214,7 @@ class Returning(JobQueueSupport):
         with patch("spillway._bodies.downloads.MIN_URL_LIFETIME", 1e6):  # as if it were about to expire
             url = await result.aurl()
         self.assertEqual(["/results/" in path for path in self.proxy.paths[-2:]], [True, True])
-        self.assertEqual(len((await asyncio.to_thread(httpx.get, url, trust_env=False, timeout=HANG)).content), 2 * MIB)
+        self.assertEqual(len(await asyncio.to_thread(fetch, url)), 2 * MIB)
 
     async def traceparent_of_result(self) -> str:
         await self.open()

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import PropertyMock, patch
 
 from trigger_support import NO_FAILURES, TriggerSupport, attempt_of
 
@@ -22,6 +22,7 @@ from spillway import (
     PriorityConsumer,
     Result,
     Source,
+    SpillwayError,
     UnavailableError,
 )
 from spillway._handling.result_acks import ResultAcks
@@ -36,6 +37,11 @@ MIB = 1 << 20
 
 
 class ResultSupport:
+    async def asyncSetUp(self) -> None:
+        await super().asyncSetUp()
+        # The server asks for a long pause after each attempt at an unavailable result topic.
+        self.enterContext(patch.object(SpillwayError, "retry_after", PropertyMock(return_value=0), create=True))
+
     async def create_results(self, suffix: str = "results", **config: object) -> str:
         self.results = f"{self.topic}.{suffix}"
         await self.admin.create_topic(self.results, **config)

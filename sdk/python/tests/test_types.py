@@ -37,7 +37,8 @@ class TypesTest(unittest.TestCase):
     def setUpClass(cls) -> None:
         headers = {"Authorization": f"Bearer {TOKEN}"}
         response = httpx.get(f"{ENDPOINT}/v1/openapi.yaml", headers=headers, timeout=60, trust_env=False)
-        cls.schemas = yaml.safe_load(response.raise_for_status().text)["components"]["schemas"]
+        loader = yaml.CSafeLoader if yaml.__with_libyaml__ else yaml.SafeLoader  # the first is many times faster
+        cls.schemas = yaml.load(response.raise_for_status().text, loader)["components"]["schemas"]
 
     def describe_schema(self, schema: Schema | bool) -> set[str]:
         if schema is True or not schema:
