@@ -56,6 +56,7 @@ async function setUpBlocking(t: TestContext, bodies: string[], tls?: https.Serve
         const { signal } = message;
         if (message.text() === "block") block();
         writeSync(1, [message.text(), message.attempt, signal.aborted].join(" ") + "\\n");
+        if (signal.aborted) process.exit(); // the server would keep the lost claim for minutes
       };
       await new Consumer(new Client(${client}), "${fixture.topic}", "s", { handler, wait: 0.1, ...${options} }).run();`;
     const worker = spawn(process.execPath, ["--input-type=module", "--eval", program], { env: { ...process.env, ...env }, stdio: Array(4).fill("pipe") });

@@ -78,18 +78,21 @@ test("a pool claims last attempts only for free slots", async () => {
   for (const body of "abcdef") producer.send(body);
   await seal();
   const ready: number[] = [];
-  let claims = 0;
+  const pollsWithoutSlot: number[] = [];
   const handler = async (): Promise<void> => {
-    claims = requests.claims.length;
-    await setImmediate();
-    // A poll without a slot has been sent by now. While a message is ready, the server responds at once.
-    if (ready.length < 5) await until(() => open.length === 0);
+    const before = requests.claims.length;
+    // While a message is ready, the server responds to a poll at once. Each round trip gives the pool time to send another.
+    for (let i = 0; i < 3 && ready.length < 5; i++) {
+      await client.getTopic(topic);
+      await until(() => open.length === 0 || requests.claims.length > before + 1);
+    }
+    pollsWithoutSlot.push(requests.claims.length - before);
     ready.push((await client.getSubscription(topic, "s")).status.ready);
     advance(0.15); // the pool then claims ahead, and no longer trusts a partial claim
   };
   await new PriorityConsumer(client, [{ topic, subscription: "s" }], { handler, concurrency: 1, wait: 0.1 }).run();
   assert.deepEqual(ready, [5, 4, 3, 2, 1, 0]);
-  assert.ok(claims <= 6 + 5, `${claims} claims`); // one for each job, and at most one without a slot during each but the last
+  assert.ok(Math.max(...pollsWithoutSlot) <= 1, `${pollsWithoutSlot}`); // its response tells the pool to wait for a slot
 });
 
 test("a worker removes only the temporary bodies of dead workers", async (t) => {

@@ -84,15 +84,17 @@ for (const [marker, size] of [['"results"', 1], ['"upload"', 2 * MIB]] as const)
   });
 
   test(`a result of ${size} bytes is retried while its claim lasts`, async () => {
-    const { consumer, seal, resultSizes } = await setUpJobs([1]);
+    const { consumer, seal, resultSizes, warnings } = await setUpJobs([1]);
     await seal();
     const attempts: number[] = [];
     const handler = ({ attempt }: Message): Result => {
       attempts.push(attempt);
       return new Result(new Uint8Array(size));
     };
-    await consumer({ handler }, failing(marker, 3, passHalfClaim)).run();
-    assert.deepEqual([attempts, await resultSizes()], [[1], [size]]);
+    const warn = (error: unknown): void => (warnings.push(error), worker.stop());
+    const worker = consumer({ handler, warn }, failing(marker, 3, passHalfClaim));
+    await worker.run();
+    assert.deepEqual([attempts, warnings, await resultSizes()], [[1], [], [size]]);
   });
 }
 

@@ -349,7 +349,10 @@ test("a response has the reason of each failure, and a trace only for a dead let
   ]);
 });
 
-test("a response that would exceed Lambda's limit loses traces, but no outcome", async () => {
+test("a response that would exceed Lambda's limit loses traces, but no outcome", async (t) => {
+  const { env } = process;
+  process.env = {}; // each failure searches the environment for secrets
+  t.after(() => (process.env = env));
   const handler = lambdaHandler({ client: new Client(endpoint), on_failure: () => {}, handler: throwing(new DeadLetter("x".repeat(5000))) });
   const response = await handler(eventOf(...Array.from({ length: 1600 }, () => ({}))));
   assert.ok(JSON.stringify(response).length <= 6 << 20);

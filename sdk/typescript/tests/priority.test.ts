@@ -134,8 +134,8 @@ test("a slowly limited source claims only for a free slot", async (t) => {
   const known = new Set(Object.keys(requests));
   await send("b", 3);
   await until(() => Object.keys(requests).some((action) => !known.has(action))); // a request that ends a poll is listed under the poll's ID
-  await until(() => open.length === 0);
   const claims = requests.claims.length;
+  await until(() => open.length === 0 || requests.claims.length > claims);
   advance(5);
   runIntervals();
   await send("a", 10);
