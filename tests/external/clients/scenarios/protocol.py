@@ -9,8 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
-
-import httpx
+from urllib.parse import urlencode, urlsplit
 
 from spillway import AsyncConsumer, Consumer, DeadLetter, Message, Postpone, Retry, SpillwayError
 
@@ -85,19 +84,28 @@ def throwing_hook(_: object) -> None:
     raise HookError
 
 
-def query(message: Message) -> dict[str, str]:
-    return {"id": message.id, "key": message.key.decode(), "attempt": str(message.attempt)}
+def address_of(url: str) -> tuple[str, int]:
+    host, _, port = urlsplit(url).netloc.rpartition(":")
+    return host, int(port)
 
 
-def raise_for_response(response: httpx.Response) -> None:
-    if "Dead-Letter" in response.headers:
-        raise DeadLetter(response.headers["Dead-Letter"])
-    if "Postpone" in response.headers:
-        raise Postpone(float(response.headers["Postpone"]))
-    if "Retry-After" in response.headers:
-        raise Retry(float(response.headers["Retry-After"]))
-    if not response.is_success:
-        raise ValueError(f"status {response.status_code}")
+def report_request(message: Message, body: bytes) -> bytes:
+    """Encodes a handler's request to the test. Loading an HTTP library would double the CPU time of most scenarios."""
+    query = urlencode({"id": message.id, "key": message.key.decode(), "attempt": message.attempt})
+    return f"POST /?{query} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+
+
+def raise_for_response(response: bytes) -> None:
+    status_line, *lines = response.partition(b"\r\n\r\n")[0].decode().split("\r\n")
+    headers = dict(line.split(": ", 1) for line in lines)
+    if "Dead-Letter" in headers:
+        raise DeadLetter(headers["Dead-Letter"])
+    if "Postpone" in headers:
+        raise Postpone(float(headers["Postpone"]))
+    if "Retry-After" in headers:
+        raise Retry(float(headers["Retry-After"]))
+    if (status := status_line.split()[1]) != "200":
+        raise ValueError(f"status {status}")
 
 
 def block(message: Message) -> None:

@@ -2,19 +2,18 @@
 
 import hashlib
 import signal
+import socket
 import sys
 import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-import httpx
 import protocol
 
 from spillway import Client, Consumer, Message, Producer, Result, SpillwayError
 
 command, endpoint, *arguments = sys.argv[1:]
-http = httpx.Client(timeout=None, trust_env=False)
 
 
 def produce(client: Client) -> None:
@@ -45,11 +44,13 @@ def consume(client: Client, handler: Callable[[Message], Result | None]) -> None
     protocol.emit("run returned")
 
 
-def report(message: Message, body: bytes | str) -> None:
+def report(message: Message, body: bytes) -> None:
     finished = threading.Event()
     threading.Thread(target=watch_cancellation, args=[message, finished], daemon=True).start()
     try:
-        protocol.raise_for_response(http.post(arguments[0], params=protocol.query(message), content=body))
+        with socket.create_connection(protocol.address_of(arguments[0])) as test, test.makefile("rb") as response:
+            test.sendall(protocol.report_request(message, body))
+            protocol.raise_for_response(response.read())
     finally:
         finished.set()
 
@@ -72,12 +73,12 @@ def report_digest(message: Message) -> None:
     with message.open() as body:
         while chunk := body.read(1 << 20):
             digest.update(chunk)
-    report(message, digest.hexdigest())
+    report(message, digest.hexdigest().encode())
 
 
 def echo(message: Message) -> Result:
     body = message.path().read_bytes()
-    report(message, hashlib.sha256(body).hexdigest())
+    report(message, hashlib.sha256(body).hexdigest().encode())
     return Result(body)
 
 

@@ -7,13 +7,11 @@ import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-import httpx
 import protocol
 
 from spillway import AsyncClient, AsyncConsumer, AsyncProducer, Message, Result, SpillwayError
 
 command, endpoint, *arguments = sys.argv[1:]
-http = httpx.AsyncClient(timeout=None, trust_env=False)
 
 
 async def produce(client: AsyncClient) -> None:
@@ -44,14 +42,23 @@ async def consume(client: AsyncClient, handler: Callable[[Message], Awaitable[Re
     protocol.emit("run returned")
 
 
-async def report(message: Message, body: bytes | str) -> None:
-    request = asyncio.create_task(http.post(arguments[0], params=protocol.query(message), content=body))
+async def report(message: Message, body: bytes) -> None:
+    request = asyncio.create_task(exchange(protocol.report_request(message, body)))
     while not request.done():
         try:
             await asyncio.wait([request])
         except asyncio.CancelledError:
             protocol.emit(f"cancelled {message.id}")
     protocol.raise_for_response(request.result())
+
+
+async def exchange(request: bytes) -> bytes:
+    reader, writer = await asyncio.open_connection(*protocol.address_of(arguments[0]))
+    try:
+        writer.write(request)
+        return await reader.read()
+    finally:
+        writer.close()
 
 
 async def block(message: Message) -> None:
@@ -72,11 +79,11 @@ async def report_digest(message: Message) -> None:
     with message.open() as body:
         while chunk := body.read(1 << 20):
             digest.update(chunk)
-    await report(message, digest.hexdigest())
+    await report(message, digest.hexdigest().encode())
 
 
 async def echo(message: Message) -> Result:
-    await report(message, hashlib.sha256(message.body).hexdigest())
+    await report(message, hashlib.sha256(message.body).hexdigest().encode())
     return Result(message.body)
 
 
@@ -120,7 +127,7 @@ async def file_digest(message: Message) -> str:
 
 
 async def main() -> None:
-    async with http, AsyncClient(endpoint, **protocol.client_options()) as client:
+    async with AsyncClient(endpoint, **protocol.client_options()) as client:
         if command == "produce":
             await produce(client)
         elif command == "consume":
