@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -27,7 +26,7 @@ const (
 // TestAuditor runs examples/auditor, and checks what docs/guides/auditor.md says about it.
 func TestAuditor(t *testing.T) {
 	t.Parallel()
-	server := process.Build(t)
+	server := buildServer(t)
 	for name, scenario := range map[string]func(*auditFixture){
 		"shorter delay behind the cursor": auditBehindCursor,
 		"replaced and edited messages":    auditChanges,

@@ -11,14 +11,13 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // TestCeleryGuide runs the code in the Celery section of docs/guides/moving.md, and checks what that section says.
 func TestCeleryGuide(t *testing.T) {
 	t.Parallel()
-	binary := process.Build(t)
+	binary := buildServer(t)
 	for name, test := range map[string]func(*testing.T, *celeryApp){
 		"graceful restart":         func(t *testing.T, c *celeryApp) { c.expectRecovery(func() { must(t, c.Stop(wait.Limit)) }) },
 		"kill":                     func(_ *testing.T, c *celeryApp) { c.expectRecovery(c.Kill) },

@@ -35,7 +35,7 @@ missing: not there
 // TestWorkers generates a client for each language, type-checks its worker, and runs it.
 func TestWorkers(t *testing.T) {
 	t.Parallel()
-	server := process.New(t)
+	server := process.NewWith(t, process.Options{Binary: buildServer(t)})
 	server.Start()
 	later := httptest.NewServer(laterVersion(t, server.URL()))
 	defer later.Close()

@@ -45,7 +45,7 @@ func djangoPath(t *testing.T) string {
 func startDjangoShop(t *testing.T) *djangoShop {
 	t.Helper()
 	_, python, _ := installed(t)
-	s, dir, binary := &djangoShop{database: servers.Postgres(t), addr: process.FreeAddress(t)}, t.TempDir(), process.Build(t)
+	s, dir, binary := &djangoShop{database: servers.Postgres(t), addr: process.FreeAddress(t)}, t.TempDir(), buildServer(t)
 	must(t, os.CopyFS(dir, os.DirFS(djangoExample)))
 	s.database.Exec(`CREATE ROLE shop LOGIN CREATEDB PASSWORD 'secret'; ALTER DATABASE postgres OWNER TO shop`)
 	host, port, err := net.SplitHostPort(s.database.Addr())
@@ -227,7 +227,7 @@ asyncio.run(main(*sys.argv[1:]))`
 func TestOutboxMigrationWithAlembicAndAsyncpg(t *testing.T) {
 	t.Parallel()
 	tools, python, _ := installed(t)
-	database, dir, binary := servers.Postgres(t), t.TempDir(), process.Build(t)
+	database, dir, binary := servers.Postgres(t), t.TempDir(), buildServer(t)
 	database.Exec(`CREATE ROLE app`)
 	write(t, dir+"/up.sql", run(t, dir, []string{binary, "outbox", "sql", "--single-statement", "--grant", "app"}))
 	write(t, dir+"/down.sql", run(t, dir, []string{binary, "outbox", "sql", "--down"}))

@@ -24,7 +24,7 @@ const (
 // of the server and a rename. None becomes a dead letter, and each has exactly one result.
 func TestLongJobs(t *testing.T) {
 	t.Parallel()
-	binary := process.Build(t)
+	binary := buildServer(t)
 	workers := allWorkers(t, binary)
 	storages := map[string]func(*testing.T) *deployment{
 		"folder": func(t *testing.T) *deployment { return startDeployment(t, binary) },

@@ -61,7 +61,7 @@ func outboxExample(t *testing.T, language, containing string) string {
 func startOutboxServer(t *testing.T, url string) *deployment {
 	t.Helper()
 	const documented = "SPILLWAY_OUTBOX=postgres://postgres@127.0.0.1:5433/postgres"
-	script, binary := outboxExample(t, "sh", documented), process.Build(t)
+	script, binary := outboxExample(t, "sh", documented), buildServer(t)
 	script = strings.NewReplacer(
 		documented, "SPILLWAY_OUTBOX='"+url+"'", "spillway serve", `exec "$0" serve "$@"`, "spillway ", `"$0" `, " &\n", "\n",
 	).Replace(script)

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
 // The most that the manual's consumers may cost on the lean stack, in US dollars.
@@ -28,7 +26,7 @@ const (
 // TestWorkerPrices meters the requests of the manual's consumers, and prices them with the unit prices of "spillway cost".
 func TestWorkerPrices(t *testing.T) {
 	t.Parallel()
-	binary := process.Build(t)
+	binary := buildServer(t)
 	slow, fast := estimateLean(t, binary, 100), estimateLean(t, binary, 1000)
 	for language, build := range map[string]func(*testing.T) command{"python": manualPythonConsumer, "typescript": manualTypeScriptConsumer} {
 		t.Run(language, func(t *testing.T) {

@@ -109,7 +109,7 @@ func startTLSGateway(t *testing.T) *tlsGateway {
 	authority := certs.Issue(t, nil)
 	g := &tlsGateway{url: "https://" + front.Listener.Addr().String()}
 	g.caFile, _ = certs.Write(t, authority)
-	server := process.NewWith(t, process.Options{Args: func(addr, data string) []string {
+	server := process.NewWith(t, process.Options{Binary: buildServer(t), Args: func(addr, data string) []string {
 		return []string{"serve", "--listen", addr, "--data", data, "--public-url", g.url}
 	}})
 	server.Start()

@@ -5,8 +5,6 @@ package clients
 import (
 	"slices"
 	"testing"
-
-	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
 // scenario is a test that runs with several SDKs. The files scenarios_*_test.go define them by subject.
@@ -43,15 +41,15 @@ func runScenarios(t *testing.T, server string, workers ...sdk) {
 // TestGoSDK runs the scenarios with pkg/client and the command line, which have their other tests in their own packages.
 func TestGoSDK(t *testing.T) {
 	t.Parallel()
-	server := process.Build(t)
+	server := buildServer(t)
 	runScenarios(t, server, goWorkers(t, server)...)
 }
 
 func TestOneTraceThroughAllSDKs(t *testing.T) {
 	t.Parallel()
-	oneTrace(t, startDeployment(t, process.Build(t)), [...]command{
+	oneTrace(t, startDeployment(t, buildServer(t)), [...]command{
 		pythonCommand(t, "scenarios/traced.py"),
-		{args: []string{"node", buildTypeScript(t, "scenarios/traced.ts") + "/traced.js"}},
+		{args: []string{"node", buildTypeScriptSDK(t) + "/traced.js"}},
 		{args: []string{buildGoWorker(t), "traced"}},
 	})
 }
@@ -72,11 +70,6 @@ func goWorkers(t *testing.T, server string) []sdk {
 	}
 }
 
-func buildGoWorker(t *testing.T) string {
-	t.Helper()
-	return process.Build(t, "-tags", "clients", "./scenarios/goworker")
-}
-
 func pythonWorkers(t *testing.T) []sdk {
 	t.Helper()
 	return []sdk{
@@ -87,5 +80,5 @@ func pythonWorkers(t *testing.T) []sdk {
 
 func typeScriptWorker(t *testing.T) sdk {
 	t.Helper()
-	return sdk{"typescript", command{args: []string{"node", buildTypeScript(t, "scenarios/worker.ts") + "/worker.js"}}, "RangeError: status 500"}
+	return sdk{"typescript", command{args: []string{"node", buildTypeScriptSDK(t) + "/worker.js"}}, "RangeError: status 500"}
 }

@@ -5,14 +5,12 @@ package clients
 import (
 	"slices"
 	"testing"
-
-	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
 // TestPythonSDK checks the SDK's source, without an installation. It reads no file of the TypeScript SDK, which .ci/inputs relies on.
 func TestPythonSDK(t *testing.T) {
 	t.Parallel()
-	server := process.Build(t)
+	server := buildServer(t)
 	t.Run("tests", func(t *testing.T) {
 		t.Parallel()
 		unittest := pythonCommand(t, "-m", "unittest", "discover")

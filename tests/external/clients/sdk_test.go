@@ -240,7 +240,7 @@ func serveWith(t *testing.T, flag, secrets string, more ...string) *process.Serv
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "secrets")
 	write(t, file, secrets)
-	server := process.NewWith(t, process.Options{Args: func(addr, data string) []string {
+	server := process.NewWith(t, process.Options{Binary: buildServer(t), Args: func(addr, data string) []string {
 		return append([]string{"serve", "--listen", addr, "--data", data, flag, file}, more...)
 	}})
 	server.Start()

@@ -2,11 +2,7 @@
 
 package clients
 
-import (
-	"testing"
-
-	"github.com/spillway-mq/spillway/tests/support/process"
-)
+import "testing"
 
 // TestTypeScriptSDK checks the SDK's source, without an installation. It reads no file of the Python SDK, which .ci/inputs relies on.
 func TestTypeScriptSDK(t *testing.T) {
@@ -15,10 +11,10 @@ func TestTypeScriptSDK(t *testing.T) {
 	t.Run("lint", lintTypeScript)
 	t.Run("media example/size", checkMediaSize)
 	t.Run("media example/types", checkMediaTypes)
-	runScenarios(t, process.Build(t), typeScriptWorker(t))
+	runScenarios(t, buildServer(t), typeScriptWorker(t))
 }
 
-// runTypeScriptTests also checks the types of the SDK, and of the programs that use it.
+// runTypeScriptTests also checks the types of the programs that use the SDK.
 func runTypeScriptTests(t *testing.T) {
 	t.Parallel()
 	_, _, node := installed(t)
@@ -26,10 +22,10 @@ func runTypeScriptTests(t *testing.T) {
 	run(t, "../../../sdk/typescript", []string{"sh", "-c", `cp -R src examples tests *.json "$0"`, dir})
 	run(t, "../../..", []string{
 		"cp", "examples/node-worker/worker.js", "tests/external/clients/sqs/with_javascript.mts",
-		"tests/external/clients/sns/with_validator.mts", "tests/external/clients/scenarios/traced.ts", dir,
+		"tests/external/clients/sns/with_validator.mts", dir,
 	})
 	run(t, dir, []string{"ln", "-s", node, "node_modules"})
-	run(t, dir, []string{"npm", "run", "prepare"})
+	run(t, dir, []string{"cp", "-R", buildTypeScriptSDK(t) + "/dist", "."})
 	run(t, dir, []string{node + "/.bin/tsc", "--project", "tsconfig.web.json"})
 	run(t, dir, []string{"sh", "-c", `"$0" --checkJs --rootDir . --outDir out examples/*.ts tests/*.ts *.*ts worker.js ` + tscFlags, node + "/.bin/tsc"})
 	run(t, dir+"/out/tests", []string{"sh", "-c", "node --test *.test.js"}, append(sdkServer(t), consumerRules(t))...)

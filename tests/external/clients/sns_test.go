@@ -15,7 +15,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/spillway-mq/spillway/tests/support/certs"
-	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
 const topicARNPrefix = "arn:aws:sns:us-east-1:000000000000:"
@@ -37,7 +36,7 @@ func TestSNSValidator(t *testing.T) {
 
 	cert, key := certs.Write(t, certs.Issue(t, nil, "127.0.0.1"))
 	write(t, dir+"/keys", awsKeys)
-	server := command{args: []string{process.Build(t), "serve"}, env: []string{"SSL_CERT_FILE=" + cert}}.start(t,
+	server := command{args: []string{buildServer(t), "serve"}, env: []string{"SSL_CERT_FILE=" + cert}}.start(t,
 		"--listen", "127.0.0.1:0", "--data", dir+"/data", "--aws-keys", dir+"/keys",
 		"--tls-cert", cert, "--tls-key", key, "--webhook-allow", "localhost")
 	server.awaitOutput("https://127.0.0.1:")

@@ -18,7 +18,7 @@ import (
 func TestTransfersToAStrictBucket(t *testing.T) {
 	t.Parallel()
 	const key = "arn:aws:kms:eu-west-1:111122223333:key/k"
-	binary := process.Build(t)
+	binary := buildServer(t)
 	workers := allWorkers(t, binary)
 	account := fakestores.New(t)
 	account.DeployWithoutToken("table", "bucket")

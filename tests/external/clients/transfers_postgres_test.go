@@ -17,7 +17,7 @@ import (
 // TestTransfersOnPostgres has each worker send a body of each size and receive it again, with and without a bucket.
 func TestTransfersOnPostgres(t *testing.T) {
 	t.Parallel()
-	binary := process.Build(t)
+	binary := buildServer(t)
 	workers := allWorkers(t, binary)
 	t.Run("without a bucket", func(t *testing.T) {
 		t.Parallel()

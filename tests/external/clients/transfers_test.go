@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/tests/support/faultylink"
-	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
 const (
@@ -82,7 +81,7 @@ func transferScenarios() []transferScenario {
 // TestTransfers runs the sizes and modes that runScenarios leaves out.
 func TestTransfers(t *testing.T) {
 	t.Parallel()
-	binary := process.Build(t)
+	binary := buildServer(t)
 	workers := allWorkers(t, binary)
 	for _, s := range transferScenarios() {
 		s.runWithEach(t, binary, workers, s.cases()[1:])
