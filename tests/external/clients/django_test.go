@@ -188,7 +188,7 @@ func TestDjangoExample(t *testing.T) {
 	s.deliverDuringOutage(func() { s.post("/bookings", "sam@example.com", tomorrow, http.StatusCreated) })
 	began := time.Now()
 	s.worker.stop()
-	expectValue(t, "the worker has stopped promptly", time.Since(began) < 10*time.Second, true)
+	expectWithin(t, "the stop", began, 10*time.Second)
 	s.database.Start()
 
 	expectValue(t, "mails to the busy customer", len(s.mails("busy@example.com")), 5)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/sdkworker"
 	"github.com/spillway-mq/spillway/tests/support/wait"
@@ -91,6 +92,13 @@ func deploy(t *testing.T, server *process.Server) *deployment {
 // longClaims configures a subscription whose claims outlast the test, so that only a release makes a message available again.
 func longClaims() client.SubscriptionConfig {
 	return client.SubscriptionConfig{VisibilityTimeout: client.Seconds(time.Hour)}
+}
+
+// longOrderedClaims is longClaims with ordering by key.
+func longOrderedClaims() client.SubscriptionConfig {
+	config := longClaims()
+	config.Ordering = new(wire.OrderingKey)
+	return config
 }
 
 // create creates a topic with the subscription workerSubscription.
@@ -241,8 +249,11 @@ func (f *fixture) next(consumer *program) (d delivery) {
 // handle lets the next n deliveries succeed, and returns their messages.
 func (f *fixture) handle(consumer *program, n int) []string {
 	f.t.Helper()
-	var messages []string
-	for _, d := range f.succeedNext(consumer, n) {
+	return messagesOf(f.succeedNext(consumer, n))
+}
+
+func messagesOf(deliveries []delivery) (messages []string) {
+	for _, d := range deliveries {
 		messages = append(messages, d.message)
 	}
 	return messages
@@ -271,19 +282,25 @@ func (f *fixture) expectWorking(consumer *program) {
 // drain lets deliveries succeed until the subscription has finished every message, and returns their messages.
 func (f *fixture) drain(consumer *program) []string {
 	f.t.Helper()
-	var messages []string
-	consumer.await("the subscription to finish", func() bool {
+	return messagesOf(f.drainTo(consumer, 0))
+}
+
+// drainTo lets deliveries succeed until at most n messages are unfinished, and returns them.
+func (f *fixture) drainTo(consumer *program, n uint64) []delivery {
+	f.t.Helper()
+	var deliveries []delivery
+	consumer.await(fmt.Sprintf("the subscription to finish all but %d messages", n), func() bool {
 		for {
 			select {
 			case d := <-f.deliveries:
-				messages = append(messages, d.message)
+				deliveries = append(deliveries, d)
 				d.succeed()
 			case <-time.After(20 * time.Millisecond):
-				return f.unfinished(workerTopic, workerSubscription) == 0
+				return f.unfinished(workerTopic, workerSubscription) <= n
 			}
 		}
 	})
-	return messages
+	return deliveries
 }
 
 // stopConsumer expects a consumer to exit cleanly on SIGTERM. It lets late deliveries succeed, which occur if a claim has expired.
@@ -331,14 +348,24 @@ func byKey(messages []string) []string {
 
 func expectEqual(t *testing.T, what string, got, want []string) {
 	t.Helper()
+	must(t, checkEqual(what, got, want))
+}
+
+func checkEqual(what string, got, want []string) error {
 	if !slices.Equal(got, want) {
-		t.Fatalf("%s:\ngot  %d: %q\nwant %d: %q", what, len(got), got, len(want), want)
+		return fmt.Errorf("%s:\ngot  %d: %q\nwant %d: %q", what, len(got), got, len(want), want)
 	}
+	return nil
 }
 
 func expectValue[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()
+	must(t, checkValue(what, got, want))
+}
+
+func checkValue[T comparable](what string, got, want T) error {
 	if got != want {
-		t.Fatalf("%s: got %v, want %v", what, got, want)
+		return fmt.Errorf("%s: got %v, want %v", what, got, want)
 	}
+	return nil
 }

@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -49,6 +50,8 @@ type request struct {
 		Ack         []string
 		Deliver     string
 	}
+	// settlement holds the body of an ack or a release.
+	settlement wire.ReleaseRequest
 	// isExcuse is set for the extension with which a worker announces its stop.
 	isExcuse bool
 	// finished is set once the gateway has responded, or has noticed that the client gave up.
@@ -64,8 +67,16 @@ func isExtension(r *request) bool { return path.Base(r.path) == "extend" && !r.i
 func isEndPoll(r *request) bool {
 	return r.method == http.MethodDelete && strings.Contains(r.path, "/polls/")
 }
-func carriesAck(r *request) bool { return path.Base(r.path) == "ack" || len(r.claim.Ack) > 0 }
+func isExcuse(r *request) bool   { return r.isExcuse }
+func isAck(r *request) bool      { return path.Base(r.path) == "ack" }
+func isRelease(r *request) bool  { return path.Base(r.path) == "release" }
+func carriesAck(r *request) bool { return isAck(r) || len(r.claim.Ack) > 0 }
 func isLongPoll(r *request) bool { return r.claim.Wait > 0 }
+
+// isFailure matches a release that counts its deliveries.
+func isFailure(r *request) bool {
+	return isRelease(r) && (r.settlement.CountDelivery == nil || *r.settlement.CountDelivery)
+}
 
 func (d *deployment) startGateway() *gateway {
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: d.Addr})
@@ -89,6 +100,11 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if isClaim(received) {
 		if err := json.Unmarshal(body, &received.claim); err != nil {
 			g.t.Errorf("decode a claim request: %v", err)
+		}
+	}
+	if isAck(received) || isRelease(received) {
+		if err := json.Unmarshal(body, &received.settlement); err != nil {
+			g.t.Errorf("decode the request to %s: %v", r.URL.Path, err)
 		}
 	}
 	defer received.finished.Store(true)
@@ -155,6 +171,21 @@ func (g *gateway) hold(matches func(*request) bool) (respond func(http.Handler))
 		case <-time.After(wait.Limit):
 			g.t.Fatal("waiting for a request: timed out")
 		}
+	}
+}
+
+// forwardWith sets a field of a JSON request, and forwards it.
+func (g *gateway) forwardWith(field, value string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var fields map[string]json.RawMessage
+		if err := json.NewDecoder(r.Body).Decode(&fields); err != nil {
+			g.t.Errorf("decode the request to %s: %v", r.URL.Path, err)
+			return
+		}
+		fields[field] = json.RawMessage(value)
+		body, _ := json.Marshal(fields) // the server rejects an empty body
+		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+		g.forward.ServeHTTP(w, r)
 	}
 }
 

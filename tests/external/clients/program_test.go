@@ -73,16 +73,24 @@ func (p *program) writeLines(lines []string) {
 func (p *program) await(what string, done func() bool) {
 	p.t.Helper()
 	wait.For(p.t, what, func() bool {
-		select {
-		case <-p.exited:
-			if !done() {
-				p.t.Fatalf("waiting for %s: the program ended with %s", what, p.cmd.ProcessState)
-			}
+		exited := p.hasExited() // before done, which then sees all that the program has done
+		if done() {
 			return true
-		default:
-			return done()
 		}
+		if exited {
+			p.t.Fatalf("waiting for %s: the program ended with %s", what, p.cmd.ProcessState)
+		}
+		return false
 	})
+}
+
+func (p *program) hasExited() bool {
+	select {
+	case <-p.exited:
+		return true
+	default:
+		return false
+	}
 }
 
 // linesAfter returns the rest of each complete line of the output that starts with prefix.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 )
 
 func claimScenarios() []scenario {
@@ -28,18 +29,18 @@ func claimScenarios() []scenario {
 
 // tenSlowJobs sends ten jobs in one batch to ten idle workers with default settings. No job ends before all have started.
 func tenSlowJobs(t *testing.T, f *fixture) {
-	f.create(workerTopic, client.SubscriptionConfig{})
+	f.create(workerTopic, longClaims())
 	messages := numbered(10, "a")
-	var consumers []*program
-	for range messages {
-		g := f.startGateway()
-		consumer := f.workerWith(settings{}).start(t, "consume", g.url, f.handlerURL)
-		size := g.await(consumer, 1, isClaim)[0].claim.MaxMessages
+	consumers, gateways := make([]*program, len(messages)), make([]*gateway, len(messages))
+	for i := range consumers {
+		gateways[i] = f.startGateway()
+		consumers[i] = f.workerWith(settings{}).start(t, "consume", gateways[i].url, f.handlerURL)
+	}
+	for i, g := range gateways {
 		// Giving messages back would spread the jobs too, but only after a delay.
-		if size == 0 || size >= len(messages) {
+		if size := g.await(consumers[i], 1, isClaim)[0].claim.MaxMessages; size == 0 || size >= len(messages) {
 			t.Fatalf("a worker that has handled nothing claims with max_messages=%d, want its free slots", size)
 		}
-		consumers = append(consumers, consumer)
 	}
 	f.send(messages...)
 
@@ -53,13 +54,16 @@ func tenSlowJobs(t *testing.T, f *fixture) {
 	expectEqual(t, "running at once", sorted(checkAttempts(t, running)), messages)
 	expectEqual(t, "repeated", f.drain(consumers[0]), nil)
 	for _, consumer := range consumers {
-		consumer.stop()
+		consumer.terminate()
+	}
+	for _, consumer := range consumers {
+		consumer.expectExit(consumer.stopStatus)
 	}
 }
 
 // idleAfterFastJobs expects a worker to claim like a new one after an empty long poll, because the next jobs may be slow.
 func idleAfterFastJobs(t *testing.T, f *fixture) {
-	f.create(workerTopic, client.SubscriptionConfig{})
+	f.create(workerTopic, longClaims())
 	f.send(slices.Repeat([]string{"fast 0"}, 500)...)
 	g := f.startGateway()
 	consumer := f.workerWith(settings{"wait": 1}).start(t, "block", g.url)
@@ -87,38 +91,49 @@ func oneFreeSlot(t *testing.T, f *fixture) {
 	}
 }
 
-// fastJobs expects a worker with default settings to claim hundreds of fast jobs at a time.
+// fastJobs expects a worker with default settings to claim and acknowledge hundreds of fast jobs at a time.
 func fastJobs(t *testing.T, f *fixture) {
 	const jobs = 5000
-	largest, requests := consumeFastJobs(f, settings{}, jobs)
-	t.Logf("%d requests, with claims of up to %d messages", requests, largest)
-	if largest < 200 || largest > 1000 {
-		t.Errorf("the largest claim asked for %d messages, want 200 to 1000", largest)
-	}
-	if requests > jobs/20 {
-		t.Errorf("%d jobs took %d requests, want at most %d", jobs, requests, jobs/20)
+	largest := f.consumeFastJobs(settings{}, jobs, func(largest, requests int) bool { return largest >= 200 && requests <= jobs/20 })
+	if largest > 1000 {
+		t.Errorf("the largest claim asked for %d messages, want at most 1000", largest)
 	}
 }
 
 func maxMessagesLimitsClaims(t *testing.T, f *fixture) {
-	if largest, _ := consumeFastJobs(f, settings{"max_messages": 25}, 500); largest != 25 {
-		t.Errorf("the largest claim asked for %d messages, want 25", largest)
-	}
+	largest := f.consumeFastJobs(settings{"max_messages": 25}, 500, func(largest, _ int) bool { return largest >= 25 })
+	expectValue(t, "the largest claim", largest, 25)
 }
 
-// consumeFastJobs runs a worker whose handler returns at once. It returns the largest claim size and the number of requests.
-func consumeFastJobs(f *fixture, s settings, jobs int) (largest, requests int) {
+// consumeFastJobs runs a worker whose handler returns at once, and returns its largest claim. To a worker that gets little CPU these jobs
+// seem slow, so it sends them again until done accepts that claim and the number of requests of one round. With exact targets, the first
+// round must do.
+func (f *fixture) consumeFastJobs(s settings, jobs int, done func(largest, requests int) bool) int {
 	f.t.Helper()
-	f.create(workerTopic, client.SubscriptionConfig{})
-	f.send(slices.Repeat([]string{"fast 0"}, jobs)...)
+	f.create(workerTopic, longClaims())
 	g := f.startGateway()
 	consumer := f.workerWith(s).start(f.t, "block", g.url)
-	f.drain(consumer)
+	consumer.await("large requests", func() bool {
+		before := len(g.received(anyRequest))
+		f.send(slices.Repeat([]string{"fast 0"}, jobs)...)
+		f.drain(consumer)
+		largest, requests := largestClaim(g), len(g.received(anyRequest))-before
+		f.t.Logf("%d requests, with claims of up to %d messages", requests, largest)
+		isDone := done(largest, requests)
+		if !isDone && targets.Exact() {
+			f.t.Fatal("the first round has missed the target")
+		}
+		return isDone
+	})
 	consumer.stop()
+	return largestClaim(g)
+}
+
+func largestClaim(g *gateway) (messages int) {
 	for _, r := range g.received(isClaim) {
-		largest = max(largest, r.claim.MaxMessages)
+		messages = max(messages, r.claim.MaxMessages)
 	}
-	return largest, len(g.received(anyRequest))
+	return messages
 }
 
 // handlerTurnsSlow blocks the only handler of a worker that has claimed ahead. A second worker must get the waiting messages.
@@ -127,10 +142,8 @@ func handlerTurnsSlow(ordering string) func(*testing.T, *fixture) {
 		config := longClaims()
 		config.Ordering = &ordering
 		f.create(workerTopic, config)
-		messages := numbered(backlogSize, strings.Split("abcdefghijklmnopqrstuvwxyz", "")...)
-		f.send(messages...)
 		first := f.workerWith(settings{"concurrency": 1}).start(t, "consume", f.URL(), f.handlerURL)
-		started, slow := f.blockWithLookahead(first)
+		messages, started, slow := f.blockInBacklog(first, strings.Split("abcdefgh", "")...)
 
 		behindSlow := 0
 		if ordering == wire.OrderingKey {
@@ -156,69 +169,80 @@ func handlerTurnsSlow(ordering string) func(*testing.T, *fixture) {
 	}
 }
 
-// blockingHandlers runs jobs that block the event loop, together for twice the visibility timeout. Fast jobs come first, so that one
-// worker claims all the blocking jobs.
+// blockingHandlers runs jobs that block the event loop, together for longer than wait.Limit. Fast jobs come first, so that the worker
+// claims all the blocking jobs. Between two of them it must acknowledge the finished ones and give back the others, or their claims would
+// expire.
 func blockingHandlers(t *testing.T, f *fixture) {
-	f.create(workerTopic, client.SubscriptionConfig{VisibilityTimeout: client.Seconds(10 * time.Second)})
-	var keys []string
+	const fast, blocking = 50, 100
+	f.create(workerTopic, longClaims())
 	sendJobs := func(prefix string, count, seconds int) {
 		var messages []string
 		for i := range count {
-			key := fmt.Sprint(prefix, i)
-			keys = append(keys, key)
-			messages = append(messages, fmt.Sprintf("%s %d", key, seconds))
+			messages = append(messages, fmt.Sprintf("%s%d %d", prefix, i, seconds))
 		}
 		f.send(messages...)
 	}
 	// These are two batches, because the server may reorder different keys within one.
-	sendJobs("fast-", 50, 0)
-	sendJobs("blocking-", 10, 2)
-	worker := f.workerWith(settings{})
-	first := worker.start(t, "block", f.URL())
-	first.awaitOutput("handling blocking-")
-	g := f.startGateway()
-	second := worker.start(t, "block", g.url)
-	g.await(second, 1, isClaim)
-	f.drain(first)
-	first.stop()
-	second.stop()
-	expectEqual(t, "handled", sorted(append(first.linesAfter("handling "), second.linesAfter("handling ")...)), sorted(keys))
+	sendJobs("fast-", fast, 0)
+	sendJobs("blocking-", blocking, 2)
+	consumer := f.workerWith(settings{"concurrency": 1}).start(t, "block", f.URL())
+	consumer.awaitOutput("handling blocking-")
+	began := time.Now()
+	consumer.await("the acks and releases", func() bool {
+		// One job runs, and the ack of the previous one may be under way.
+		return f.unfinished(workerTopic, workerSubscription) < blocking && len(f.pending(wire.PendingInFlight)) <= 2
+	})
+	expectWithin(t, "the acks and releases", began, 10*time.Second)
+	consumer.stop()
+
+	handled := sorted(consumer.linesAfter("handling "))
+	expectEqual(t, "handled", handled, slices.Compact(slices.Clone(handled)))
+	expectValue(t, "jobs that are handled or unfinished", uint64(len(handled))+f.unfinished(workerTopic, workerSubscription), fast+blocking)
+	for _, m := range f.pending("") {
+		expectValue(t, "attempts of a job that was given back", m.Attempts, 0)
+	}
 }
 
-// backlogSize is enough messages for blockWithLookahead.
-const backlogSize = 200
-
-// blockWithLookahead lets deliveries succeed until a consumer with one slot has claimed ahead. It returns those deliveries, and one that
-// is still running while other claimed messages wait for its slot.
-func (f *fixture) blockWithLookahead(consumer *program) (handled []delivery, blocked delivery) {
+// blockInBacklog is blockWithLookahead on numbered messages with the given keys. It sends as many as that takes, and returns them.
+func (f *fixture) blockInBacklog(consumer *program, keys ...string) (messages []string, handled []delivery, blocked delivery) {
 	f.t.Helper()
-	for {
-		handled = append(handled, f.succeedNext(consumer, 15)...)
+	const portion = 80
+	handled, blocked = f.blockWithLookahead(consumer, func(delivered int) {
+		if sent := len(messages); sent-delivered < portion/2 {
+			messages = numbered(sent+portion, keys...)
+			f.send(messages[sent:]...)
+		}
+	})
+	return messages, handled, blocked
+}
+
+// blockWithLookahead lets deliveries succeed until a consumer with one slot has claimed ahead, which it does only while its handler takes
+// less than half a second. It returns those deliveries, and the first of another message, which is still running while a claimed message
+// waits for its slot. It calls refill with the number of deliveries so far, before each 16 more.
+func (f *fixture) blockWithLookahead(consumer *program, refill func(delivered int)) (handled []delivery, blocked delivery) {
+	f.t.Helper()
+	wasHandled := func(id string) bool { return slices.ContainsFunc(handled, func(d delivery) bool { return d.id == id }) }
+	consumer.await("the consumer to claim ahead", func() bool {
+		refill(len(handled))
+		handled = append(handled, f.succeedNext(consumer, 15)...) // these do not wait for the listing below
 		blocked = f.next(consumer)
-		unfinished := slices.DeleteFunc(f.pending(wire.PendingInFlight), func(m *client.PendingMessage) bool {
-			return slices.ContainsFunc(handled, func(d delivery) bool { return d.id == m.ID })
-		})
-		if len(unfinished) > 2 {
-			return handled, blocked
+		unfinished := slices.DeleteFunc(f.pending(wire.PendingInFlight), func(m *client.PendingMessage) bool { return wasHandled(m.ID) })
+		if len(unfinished) > 1 && !wasHandled(blocked.id) {
+			return true
 		}
 		blocked.succeed()
 		handled = append(handled, blocked)
-	}
+		return false
+	})
+	f.t.Logf("the consumer has claimed ahead after %d deliveries", len(handled))
+	return handled, blocked
 }
 
-// checkAttempts returns the messages of the deliveries. Each must be a first attempt, or the second attempt of a failed delivery.
-func checkAttempts(t *testing.T, deliveries []delivery, failed ...delivery) []string {
+// checkAttempts returns the messages of the deliveries. Each must be a first attempt.
+func checkAttempts(t *testing.T, deliveries []delivery) []string {
 	t.Helper()
-	var messages []string
 	for _, d := range deliveries {
-		want := 1
-		if slices.ContainsFunc(failed, func(other delivery) bool { return other.id == d.id }) {
-			want = 2
-		}
-		if d.attempt != want {
-			t.Fatalf("%q was handled as attempt %d, want %d", d.message, d.attempt, want)
-		}
-		messages = append(messages, d.message)
+		expectValue(t, "the attempt of "+d.message, d.attempt, 1)
 	}
-	return messages
+	return messagesOf(deliveries)
 }

@@ -3,21 +3,13 @@
 package clients
 
 import (
-	"crypto/sha256"
-	"fmt"
-	"io"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
-	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -31,7 +23,6 @@ func deliveryScenarios() []scenario {
 		{name: "failing handlers", run: failingHandlers},
 		{name: "slow key", run: slowKey},
 		{name: "server restart", run: serverRestart},
-		{name: "large body", run: largeBody},
 		{name: "long retry", run: longRetry},
 		{name: "throwing hooks", run: throwingHooks},
 	}
@@ -39,7 +30,7 @@ func deliveryScenarios() []scenario {
 
 // failingHandlers fails 5% of the messages twice, on a subscription without a backoff.
 func failingHandlers(t *testing.T, f *fixture) {
-	f.create(workerTopic, client.SubscriptionConfig{})
+	f.create(workerTopic, longClaims())
 	messages := numbered(200, "a", "b", "c")
 	f.produce(messages)
 	consumer := f.worker.start(t, "consume", f.URL(), f.handlerURL)
@@ -86,7 +77,7 @@ func lastFailure(t *testing.T, f *fixture, id string) string {
 
 // slowKey blocks the first message of one key until all messages of the other keys are handled and acknowledged.
 func slowKey(t *testing.T, f *fixture) {
-	f.create(workerTopic, client.SubscriptionConfig{Ordering: client.Of(wire.OrderingKey)})
+	f.create(workerTopic, longOrderedClaims())
 	const perKey = 20
 	slow, others := numbered(perKey, "slow"), numbered(5*perKey, "a", "b", "c", "d", "e")
 	f.produce(slow)
@@ -146,53 +137,6 @@ func serverRestart(t *testing.T, f *fixture) {
 	handled = slices.Concat(handled, []string{running.message}, f.drain(consumer))
 	expectEqual(t, "handled", slices.Compact(sorted(handled)), sorted(messages))
 	f.stopConsumer(consumer)
-}
-
-// largeBody expects the memory of a transfer not to grow with its body. Both bodies are large enough to fill an SDK's buffers.
-func largeBody(t *testing.T, f *fixture) {
-	const small, large = 200_000_000, 600_000_000
-	f.create(workerTopic, client.SubscriptionConfig{})
-	base, peak := f.peakOfTransfer(small), f.peakOfTransfer(large)
-	t.Logf("peak resident memory: %d MB and %d MB", base/1e6, peak/1e6)
-	// The allowance covers when the garbage collector happens to run. A worker that kept the body would take four times as much.
-	if peak-base > (large-small)/4 {
-		t.Errorf("the worker's memory grew from %d MB to %d MB with its body", base/1e6, peak/1e6)
-	}
-}
-
-// peakOfTransfer has one process send and receive a body of the given size, and returns its peak resident memory in bytes.
-func (f *fixture) peakOfTransfer(size int64) int64 {
-	t := f.t
-	t.Helper()
-	file, err := os.Create(filepath.Join(t.TempDir(), "body"))
-	must(t, err)
-	digest := sha256.New()
-	_, err = io.CopyN(io.MultiWriter(file, digest), rand.NewChaCha8([32]byte{}), size)
-	must(t, err)
-	must(t, file.Close())
-
-	worker := f.worker.start(t, "transfer", f.URL(), f.handlerURL, file.Name())
-	expectEqual(t, "digests", append(f.handle(worker, 1), f.drain(worker)...), []string{fmt.Sprintf("large %x", digest.Sum(nil))})
-	return stopAndMeasure(t, worker)
-}
-
-// stopAndMeasure stops a program and returns its peak resident memory in bytes.
-func stopAndMeasure(t *testing.T, p *program) int64 {
-	t.Helper()
-	if runtime.GOOS != "linux" {
-		p.stop()
-		usage, _ := p.cmd.ProcessState.SysUsage().(*syscall.Rusage)
-		return usage.Maxrss // bytes on macOS
-	}
-	// On Linux, Maxrss would include the memory that the test itself had when it started the program.
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
-	must(t, err)
-	_, value, _ := strings.Cut(string(status), "VmHWM:")
-	var kibibytes int64
-	_, err = fmt.Sscan(value, &kibibytes)
-	must(t, err)
-	p.stop()
-	return kibibytes << 10
 }
 
 // longRetry has a handler ask for a longer delay than a claim can last.

@@ -9,11 +9,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 )
 
@@ -33,7 +33,7 @@ func endpointAway(t *testing.T, f *fixture) {
 	// A claim whose response is lost hides its messages for this long.
 	f.create(workerTopic, client.SubscriptionConfig{VisibilityTimeout: client.Seconds(3 * time.Second)})
 	failing := proxy.New(t, f.Addr)
-	endpoints := fmt.Sprintf("http://%s,http://%s,%s", process.FreeAddress(t), failing.Addr, f.URL())
+	endpoints := fmt.Sprintf("http://%s,http://%s,%s", refusingAddress(t), failing.Addr, f.URL())
 	messages := numbered(60, "a", "b", "c")
 	producer, consumer := f.worker.start(t, "produce", endpoints), f.worker.start(t, "consume", endpoints, f.handlerURL)
 	producer.writeLines(messages[:30])
@@ -45,6 +45,19 @@ func endpointAway(t *testing.T, f *fixture) {
 	expectEqual(t, "stored", byKey(f.stored(workerTopic)), byKey(messages))
 	expectEqual(t, "handled", slices.Compact(sorted(append(handled, f.drain(consumer)...))), sorted(messages))
 	f.stopConsumer(consumer)
+}
+
+// refusingAddress returns a loopback address that accepts no connection. It stays bound, so that no other test's server can take it.
+func refusingAddress(t *testing.T) string {
+	t.Helper()
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	must(t, err)
+	syscall.CloseOnExec(socket)
+	t.Cleanup(func() { must(t, syscall.Close(socket)) })
+	must(t, syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}))
+	bound, err := syscall.Getsockname(socket)
+	must(t, err)
+	return fmt.Sprint("127.0.0.1:", bound.(*syscall.SockaddrInet4).Port)
 }
 
 // differentDeployments gives a producer the addresses of two unrelated servers, each of which has the topic.
@@ -72,8 +85,8 @@ func differentDeployments(t *testing.T, f *fixture) {
 // started since.
 func failoverToOtherDeployment(t *testing.T, f *fixture) {
 	other := startDeployment(t, f.Binary())
-	f.create(workerTopic, client.SubscriptionConfig{})
-	other.create(workerTopic, client.SubscriptionConfig{})
+	f.create(workerTopic, longClaims())
+	other.create(workerTopic, longClaims())
 	other.Kill()
 	// A send on an idle connection that has just broken has an unknown outcome, which is another error. So the producer keeps none.
 	front := httptest.NewUnstartedServer(f.startGateway())

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 func healthScenarios() []scenario {
@@ -59,7 +58,7 @@ func awaitHealth(consumer *program, state string, active, waiting int) {
 }
 
 func healthFromStartToStop(t *testing.T, f *fixture) {
-	f.create(workerTopic, client.SubscriptionConfig{Ordering: client.Of(wire.OrderingKey)})
+	f.create(workerTopic, longOrderedClaims())
 	consumer := f.workerWith(settings{"health": true, "concurrency": 4}).start(t, "consume", f.URL(), f.handlerURL)
 	awaitHealth(consumer, "running", 0, 0)
 	if first := healthHistory(consumer)[0]; first != (health{State: "not_started"}) {

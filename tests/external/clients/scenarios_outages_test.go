@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -12,7 +13,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 func outageScenarios() []scenario {
@@ -56,28 +56,29 @@ func proxyPages(matches func(*request) bool) func(*testing.T, *fixture) {
 // failedExtension passes the first extension of a claim to fault. The consumer must try again before the claim expires.
 func failedExtension(fault http.Handler) func(*testing.T, *fixture) {
 	return func(t *testing.T, f *fixture) {
-		f.create(workerTopic, client.SubscriptionConfig{})
-		g := f.startGateway()
-		g.interceptOnce(isExtension, fault)
-		f.send("a long")
-		// The consumer has free slots, so it would receive the message again if the claim expired.
-		consumer := f.worker.start(t, "consume", g.url, f.handlerURL)
-		running := f.next(consumer)
-		original := f.pending("")[0]
+		// In the last round too, a request that hangs until the general request timeout loses the claim.
+		withGrowingTimeout(t, f, 7*time.Second, func(f *fixture, visibility time.Duration) error {
+			f.create(workerTopic, client.SubscriptionConfig{VisibilityTimeout: client.Seconds(visibility)})
+			g := f.startGateway()
+			failed := g.interceptOnce(isExtension, fault)
+			f.send("a long")
+			// The consumer has free slots, so it would receive the message again if the claim expired.
+			consumer := f.worker.start(t, "consume", g.url, f.handlerURL)
+			running := f.next(consumer)
+			original := f.pending("")[0]
 
-		consumer.await("the claim to be extended", func() bool {
-			m := f.pending("")[0]
-			if m.State != wire.PendingInFlight || m.Attempts != 1 {
-				t.Fatalf("the claim was lost: %+v", m)
-			}
-			return m.ClaimExpiresAt > original.ClaimExpiresAt
+			var lost error
+			consumer.await("the claim to be extended", func() bool {
+				extended := failed() && f.pending("")[0].ClaimExpiresAt > original.ClaimExpiresAt
+				lost = f.checkClaimKept(running)
+				return extended || lost != nil
+			})
+			cancelled := strings.Contains(consumer.output(), running.cancellation())
+			running.succeed()
+			repeated := f.drain(consumer)
+			f.stopConsumer(consumer)
+			return errors.Join(lost, checkValue("the handler was cancelled", cancelled, false), checkEqual("repeated", repeated, nil))
 		})
-		if strings.Contains(consumer.output(), running.cancellation()) {
-			t.Error("the handler was cancelled")
-		}
-		running.succeed()
-		expectEqual(t, "repeated", f.drain(consumer), nil)
-		consumer.stop()
 	}
 }
 

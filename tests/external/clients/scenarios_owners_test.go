@@ -155,7 +155,8 @@ func endPollAtItsServer(t *testing.T, f *fixture) {
 		g.intercept(anyRequest, withHeader(wire.HeaderServer, strconv.Itoa(i), withHeader(wire.HeaderOwner, strconv.Itoa(1-i), g.forward)))
 	}
 	isOpen := func(r *request) bool { return isLongPoll(r) && !r.finished.Load() }
-	consumer := f.worker.start(t, "consume", o.endpoints, f.handlerURL)
+	// A short poll could end by itself before the consumer ends it.
+	consumer := f.workerWith(settings{"concurrency": workerConcurrency, "wait": 20}).start(t, "consume", o.endpoints, f.handlerURL)
 	consumer.await("a long poll", func() bool { return len(o.gateways[0].received(isOpen))+len(o.gateways[1].received(isOpen)) > 0 })
 	// The first request to end the poll overtakes it, so that the consumer sends a second one after the route has changed.
 	for i, g := range o.gateways {

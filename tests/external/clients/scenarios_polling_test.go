@@ -62,8 +62,9 @@ func pollPause(t *testing.T, f *fixture) {
 func longPollsBeforePollPause(t *testing.T, f *fixture) {
 	f.create(workerTopic, longClaims())
 	g := f.startGateway()
+	endSoon := g.forwardWith("wait", "0.1") // the consumer's own polls would take up to 10 seconds each
 	announce := func(after string) {
-		g.intercept(isClaim, withHeader(wire.HeaderPollPauseAfter, after, withHeader(wire.HeaderPollPause, fmt.Sprint(announcedPause.Seconds()), g.forward)))
+		g.intercept(isClaim, withHeader(wire.HeaderPollPauseAfter, after, withHeader(wire.HeaderPollPause, fmt.Sprint(announcedPause.Seconds()), endSoon)))
 	}
 	announce("3600")
 	consumer := f.workerWith(settings{}).start(t, "consume", g.url, f.handlerURL)

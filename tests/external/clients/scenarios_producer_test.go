@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -31,7 +32,7 @@ func rejection() page {
 	return page{http.StatusForbidden, "application/json", `{"error": {"code": "forbidden", "message": "no right to send"}}`}
 }
 
-// startFlush starts a flush, which runs concurrently with the producer's later input.
+// startFlush starts a flush, and returns once that has ended or waits for the messages so far.
 func startFlush(producer *program) {
 	producer.t.Helper()
 	before := len(producer.linesAfter("flush started"))
@@ -58,7 +59,6 @@ func sharedFlush(t *testing.T, f *fixture) {
 	producer.writeLines([]string{"a lost"})
 	startFlush(producer)
 	startFlush(producer)
-	respond(unavailableFor(time.Second)) // both flushes reach their wait during the retry
 	respond(rejection())
 
 	want := []string{"failed", "failed"}
@@ -92,10 +92,10 @@ func flushIgnoresLaterMessages(t *testing.T, f *fixture) {
 	respond := g.hold(isProduce)
 	producer := f.worker.start(t, "produce", g.url)
 	producer.writeLines([]string{"a earlier"})
+	g.await(producer, 1, isProduce) // the later message cannot join this batch
 	startFlush(producer)
-	respond(unavailableFor(time.Second)) // the flush reaches its wait during the first retry
-	respond(unavailableFor(time.Second)) // the later message is queued during the second
 	producer.writeLines([]string{"a later"})
+	startFlush(producer) // this one never ends, and only shows that the later message is queued
 	respond(g.forward)
 
 	expectEqual(t, "flushes", flushResults(producer, 1), []string{"succeeded"})
@@ -104,19 +104,20 @@ func flushIgnoresLaterMessages(t *testing.T, f *fixture) {
 
 // retryForBoundsSend expects retry_for to end an attempt that gets no response.
 func retryForBoundsSend(t *testing.T, f *fixture) {
-	f.create(workerTopic, client.SubscriptionConfig{})
-	g := f.startGateway()
-	g.intercept(isProduce, hang())
-	producer := f.workerWith(settings{"retry_for": 2}).start(t, "produce", g.url)
-	reference := f.startHungRequest()
-	producer.writeLines(numbered(1, "a"))
-	if producer.wait() == 0 {
-		t.Error("the producer reported success")
-	}
-	if reference.finished.Load() {
-		t.Error("the send lasted until the general request timeout")
-	}
-	g.await(producer, 1, isProduce)
+	withGrowingTimeout(t, f, 2*time.Second, func(f *fixture, retryFor time.Duration) error {
+		f.create(workerTopic, client.SubscriptionConfig{})
+		g := f.startGateway()
+		g.intercept(isProduce, hang())
+		producer := f.workerWith(settings{"retry_for": retryFor.Seconds()}).start(t, "produce", g.url)
+		reference := f.startHungRequest()
+		producer.writeLines(numbered(1, "a"))
+		if producer.wait() == 0 {
+			t.Fatal("the producer reported success")
+		}
+		return errors.Join(
+			checkValue("the send lasted until the general request timeout", reference.finished.Load(), false),
+			checkValue("the producer made an attempt", len(g.received(isProduce)) > 0, true))
+	})
 }
 
 // proxyLimit is the default limit of nginx.

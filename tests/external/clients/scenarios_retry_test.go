@@ -28,9 +28,9 @@ func retryScenarios() []scenario {
 // postponeLastDelivery postpones the first message of a key twice, although it has only one delivery.
 func postponeLastDelivery(t *testing.T, f *fixture) {
 	f.create("dead", client.SubscriptionConfig{})
-	f.create(workerTopic, client.SubscriptionConfig{
-		Ordering: client.Of(wire.OrderingKey), MaxDeliveries: client.Of(1), DeadLetterTopic: client.Of("dead"),
-	})
+	config := longOrderedClaims()
+	config.MaxDeliveries, config.DeadLetterTopic = new(1), new("dead")
+	f.create(workerTopic, config)
 	messages := numbered(5, "a")
 	f.send(messages...)
 	consumer := f.worker.start(t, "consume", f.URL(), f.handlerURL)
@@ -57,17 +57,14 @@ func postponeLastDelivery(t *testing.T, f *fixture) {
 
 // deadLetterWithoutTopic asks for a dead letter that the server rejects as a whole request.
 func deadLetterWithoutTopic(t *testing.T, f *fixture) {
-	config := longClaims()
-	config.Ordering = new(wire.OrderingKey)
-	f.create(workerTopic, config)
+	f.create(workerTopic, longOrderedClaims())
 	expectRetryOfDeadLetter(t, f, "no dead-letter topic")
 }
 
 // deadLetterToSealedTopic asks for a dead letter that the server rejects in the result of its receipt.
 func deadLetterToSealedTopic(t *testing.T, f *fixture) {
 	f.create("dead", client.SubscriptionConfig{})
-	config := longClaims()
-	config.Ordering = new(wire.OrderingKey)
+	config := longOrderedClaims()
 	config.MaxDeliveries, config.DeadLetterTopic = new(5), new("dead")
 	f.create(workerTopic, config)
 	_, err := f.client.SealTopic(t.Context(), "dead", client.SealOptions{})
@@ -118,15 +115,24 @@ func secretsInReason(t *testing.T, f *fixture) {
 
 const jitteredMessages = 12
 
+// jitterOfBackoff has a backoff so long that the times of the failures cannot explain the spread of the next attempts.
 func jitterOfBackoff(t *testing.T, f *fixture) {
-	f.create(workerTopic, client.SubscriptionConfig{Backoff: &[]float64{1000}, BackoffJitter: client.Of(0.5)})
+	const backoff = 10 * time.Hour
+	config := longClaims()
+	config.Backoff, config.BackoffJitter = &[]float64{backoff.Seconds()}, new(0.5)
+	f.create(workerTopic, config)
 	f.send(numbered(jitteredMessages, "a")...)
-	expectJitter(t, f, 1000*time.Second)
+	if spread := failWithJitter(t, f, f.URL(), backoff); spread < backoff/50 {
+		t.Errorf("the next attempts are spread over only %v", spread)
+	}
 }
 
-// jitterOfDefaultBackoff fails the messages ten times first, so that the default backoff is long enough to be measured.
+// jitterOfDefaultBackoff fails the messages ten times first, so that the default backoff is at its limit. The worker chooses these delays.
 func jitterOfDefaultBackoff(t *testing.T, f *fixture) {
-	f.create(workerTopic, client.SubscriptionConfig{BackoffJitter: client.Of(0.5)})
+	const backoff = 600 * time.Second
+	config := longClaims()
+	config.BackoffJitter = new(0.5)
+	f.create(workerTopic, config)
 	f.send(numbered(jitteredMessages, "a")...)
 	for range 10 {
 		var receipts []client.Receipt
@@ -140,14 +146,26 @@ func jitterOfDefaultBackoff(t *testing.T, f *fixture) {
 		_, err := f.client.Release(t.Context(), workerTopic, workerSubscription, receipts, client.ReleaseOptions{})
 		must(t, err)
 	}
-	expectJitter(t, f, 600*time.Second)
+	g := f.startGateway()
+	failWithJitter(t, f, g.url, backoff)
+	var delays []float64
+	for _, r := range g.received(isFailure) {
+		if r.settlement.Delay == nil {
+			t.Fatal("a release has no delay")
+		}
+		delays = append(delays, *r.settlement.Delay)
+	}
+	if low, high := slices.Min(delays), slices.Max(delays); low == high || low < backoff.Seconds()/2 || high > backoff.Seconds() {
+		t.Errorf("the worker chose the delays %v, want them spread between %v and %v", delays, backoff/2, backoff)
+	}
 }
 
-// expectJitter fails every message once, and expects the delays to be spread between half of the backoff and all of it.
-func expectJitter(t *testing.T, f *fixture, backoff time.Duration) {
+// failWithJitter fails every message once, and expects delays between half of the backoff and all of it. It returns the time from the
+// earliest next attempt to the latest.
+func failWithJitter(t *testing.T, f *fixture, endpoint string, backoff time.Duration) (spread time.Duration) {
 	t.Helper()
 	began := time.Now()
-	consumer := f.worker.start(t, "consume", f.URL(), f.handlerURL)
+	consumer := f.worker.start(t, "consume", endpoint, f.handlerURL)
 	for range jitteredMessages {
 		f.next(consumer).fail()
 	}
@@ -159,8 +177,9 @@ func expectJitter(t *testing.T, f *fixture, backoff time.Duration) {
 	for _, m := range f.pending(wire.PendingWaiting) {
 		delays = append(delays, m.NextAttemptAt.Millis().Time().Sub(began))
 	}
-	if len(delays) != jitteredMessages || slices.Min(delays) < backoff/2 || slices.Max(delays) > backoff+elapsed ||
-		slices.Max(delays)-slices.Min(delays) <= elapsed {
-		t.Errorf("the failures of %v got the delays %v, want them spread between %v and %v", elapsed, delays, backoff/2, backoff)
+	expectValue(t, "waiting messages", len(delays), jitteredMessages)
+	if slices.Min(delays) < backoff/2 || slices.Max(delays) > backoff+elapsed {
+		t.Errorf("the failures of %v got the delays %v, want them between %v and %v", elapsed, delays, backoff/2, backoff)
 	}
+	return slices.Max(delays) - slices.Min(delays)
 }

@@ -66,6 +66,8 @@ func orderlyStop(t *testing.T, f *fixture) {
 // stopKeepsReasons stops a consumer that holds unstarted messages which have failed before. Their attempts and reasons must not change.
 func stopKeepsReasons(t *testing.T, f *fixture) {
 	const reason = "KeyError: 'email'"
+	// No message can be added once the consumer runs. A handler that is too slow for a lookahead takes longer than wait.Limit for these.
+	const backlogSize = 400
 	f.create(workerTopic, longClaims())
 	f.send(numbered(backlogSize, "a")...)
 	claimed, err := f.client.Claim(t.Context(), workerTopic, workerSubscription, client.ClaimOptions{MaxMessages: backlogSize})
@@ -77,9 +79,11 @@ func stopKeepsReasons(t *testing.T, f *fixture) {
 	_, err = f.client.Release(t.Context(), workerTopic, workerSubscription, receipts, client.ReleaseOptions{Reason: reason})
 	must(t, err)
 
-	consumer := f.workerWith(settings{"concurrency": 1}).start(t, "consume", f.URL(), f.handlerURL)
-	_, blocked := f.blockWithLookahead(consumer)
+	g := f.startGateway()
+	consumer := f.workerWith(settings{"concurrency": 1}).start(t, "consume", g.url, f.handlerURL)
+	_, blocked := f.blockWithLookahead(consumer, func(int) {})
 	consumer.terminate()
+	g.await(consumer, 1, isExcuse)
 	blocked.succeed()
 	f.expectCleanExit(consumer)
 
@@ -120,7 +124,7 @@ func (f *fixture) endDuringStop(response http.Handler) {
 	consumer := f.worker.start(f.t, "consume", g.url, f.handlerURL)
 	running := f.next(consumer)
 	consumer.terminate()
-	g.await(consumer, 1, func(r *request) bool { return r.isExcuse })
+	g.await(consumer, 1, isExcuse)
 	running.response <- response
 	consumer.expectExit(consumer.stopStatus)
 }
@@ -203,9 +207,7 @@ func stopWithHungHandler(t *testing.T, f *fixture) {
 }
 
 func stopWithHungHandlerOfKey(t *testing.T, f *fixture) {
-	config := longClaims()
-	config.Ordering = new(wire.OrderingKey)
-	expectHungHandlerKeepsClaim(t, f, config)
+	expectHungHandlerKeepsClaim(t, f, longOrderedClaims())
 }
 
 // expectHungHandlerKeepsClaim stops a consumer whose handler ignores its cancellation. After a release, another worker would
@@ -229,9 +231,7 @@ func drainTimeout(t *testing.T, f *fixture) {
 }
 
 func drainTimeoutWithOrdering(t *testing.T, f *fixture) {
-	config := longClaims()
-	config.Ordering = new(wire.OrderingKey)
-	expectUncountedCancellation(t, f, config, numbered(6, "a", "b"))
+	expectUncountedCancellation(t, f, longOrderedClaims(), numbered(6, "a", "b"))
 }
 
 // expectUncountedCancellation stops a consumer whose handlers for the keys a and b run until they are cancelled. Their messages have

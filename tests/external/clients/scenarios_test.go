@@ -22,19 +22,24 @@ func scenarios() []scenario {
 
 // runScenarios runs every scenario with each worker, and every scenario of transfers with one size and mode.
 func runScenarios(t *testing.T, server string, workers ...sdk) {
+	runWithEach(t, server, workers, scenarios(), (*testing.T).Parallel)
+	for _, s := range transferScenarios() {
+		s.runWithEach(t, server, workers, s.cases()[:1])
+	}
+}
+
+// runWithEach starts a subtest for each worker and scenario, which first calls parallel.
+func runWithEach(t *testing.T, server string, workers []sdk, scenarios []scenario, parallel func(*testing.T)) {
 	for _, w := range workers {
-		for _, s := range scenarios() {
+		for _, s := range scenarios {
 			if w.isCLI() && !s.cli {
 				continue
 			}
 			t.Run(w.name+"/"+s.name, func(t *testing.T) {
-				t.Parallel()
+				parallel(t)
 				s.run(t, newFixture(t, server, w))
 			})
 		}
-	}
-	for _, s := range transferScenarios() {
-		s.runWithEach(t, server, workers, s.cases()[:1])
 	}
 }
 

@@ -5,12 +5,10 @@ package clients
 import (
 	"bytes"
 	"crypto/sha256"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -79,7 +77,8 @@ func newTransfer(t *testing.T, d linkedDeployment, s sdk, size int64, mode strin
 	d.create(workerTopic, config)
 	x := &transfer{linkedDeployment: d, sdk: s, gateway: d.startGateway(), body: make([]byte, size), size: size, mode: mode}
 	_, _ = rand.NewChaCha8([32]byte{}).Read(x.body) // never fails
-	x.gateway.intercept(isClaim, x.claimReferences())
+	// Otherwise the server would deliver the scenarios' small bodies inline.
+	x.gateway.intercept(isClaim, x.gateway.forwardWith("deliver", `"reference"`))
 	return x
 }
 
@@ -105,32 +104,6 @@ func newTransferOn(t *testing.T, d linkedDeployment, s sdk, size int64, mode str
 func (x *transfer) digest() string { return fmt.Sprintf("%x", sha256.Sum256(x.body)) }
 
 func (x *transfer) workerWith(s settings) command { return x.command.with(x.t, s) }
-
-// editRequest lets edit change the fields of a JSON request, or respond to it. If it returns nil, the request is forwarded.
-func (x *transfer) editRequest(edit func(fields map[string]json.RawMessage) http.Handler) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		var fields map[string]json.RawMessage
-		if err := json.NewDecoder(r.Body).Decode(&fields); err != nil {
-			x.t.Errorf("decode the request to %s: %v", r.URL.Path, err)
-			return
-		}
-		if h := edit(fields); h != nil {
-			h.ServeHTTP(w, r)
-			return
-		}
-		body, _ := json.Marshal(fields) // they were decoded from JSON
-		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
-		x.gateway.forward.ServeHTTP(w, r)
-	}
-}
-
-// claimReferences makes a claim ask for references. Otherwise the server would deliver the scenarios' small bodies inline.
-func (x *transfer) claimReferences() http.Handler {
-	return x.editRequest(func(fields map[string]json.RawMessage) http.Handler {
-		fields["deliver"] = json.RawMessage(`"reference"`)
-		return nil
-	})
-}
 
 // keys returns the stored messages as "KEY SIZE", in the order of the log.
 func (x *transfer) keys() []string {
@@ -204,7 +177,10 @@ func (x *transfer) flipBitOnDisk() {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
 		}
-		data, err := os.ReadFile(path) // #nosec G122 -- the test's own folder
+		data, err := os.ReadFile(path)      // #nosec G122 -- the test's own folder
+		if errors.Is(err, fs.ErrNotExist) { // the server has removed a temporary file
+			return nil
+		}
 		at := bytes.Index(data, x.body[faultAt:faultAt+64])
 		if err != nil || at < 0 {
 			return err
@@ -229,28 +205,54 @@ func (x *transfer) startDownload(s settings) *program {
 // deliveries, and to acknowledge the message. It returns the download's traffic.
 func (x *transfer) expectDownloaded(consumer *program, failures int) faultylink.Traffic {
 	x.t.Helper()
-	consumer.expectExit(0)
-	expectEqual(x.t, "digests", consumer.linesAfter("sha256 "), []string{x.digest()})
-	expectValue(x.t, "failed deliveries", len(consumer.linesAfter("failed ")), failures)
+	traffic, err := x.checkDownloaded(consumer, failures)
+	must(x.t, err)
+	return traffic
+}
+
+// checkDownloaded is expectDownloaded, but returns an error for what an expired timeout can cause.
+func (x *transfer) checkDownloaded(consumer *program, failures int) (faultylink.Traffic, error) {
+	x.t.Helper()
+	if err := errors.Join(x.checkHandledOnce(consumer), checkValue("failed deliveries", len(consumer.linesAfter("failed ")), failures)); err != nil {
+		return nil, err
+	}
 	expectValue(x.t, "faults that did not occur", x.link.Pending(), 0)
-	expectValue(x.t, "unfinished messages", x.unfinished(workerTopic, workerSubscription), 0)
-	return x.link.TakeTraffic()
+	return x.link.TakeTraffic(), nil
 }
 
-func (x *transfer) expectResumed(traffic faultylink.Traffic) {
+// checkHandledOnce waits for a consumer's exit, and returns an error unless it has read the body once and acknowledged it. A wrong body
+// fails the test.
+func (x *transfer) checkHandledOnce(consumer *program) error {
 	x.t.Helper()
-	if got := traffic.Downloaded(); got < x.size || got > x.size+resumeSlack {
-		x.t.Errorf("the link carried %d bytes for a body of %d", got, x.size)
+	status, digests := consumer.wait(), consumer.linesAfter("sha256 ")
+	for _, digest := range digests {
+		expectValue(x.t, "digest", digest, x.digest())
 	}
+	if status != 0 {
+		return fmt.Errorf("the download failed:\n%s", consumer.output())
+	}
+	return errors.Join(checkValue("complete reads", len(digests), 1),
+		checkValue("unfinished messages", x.unfinished(workerTopic, workerSubscription), 0))
 }
 
-// awaitFailure waits for the first failed delivery, and expects its report to match a pattern.
-func (x *transfer) awaitFailure(consumer *program, pattern string) {
+// checkResumed returns an error unless a download has continued at the byte that a fault has hit.
+func (x *transfer) checkResumed(consumer *program) (faultylink.Traffic, error) {
 	x.t.Helper()
-	consumer.await("a failed delivery", func() bool { return len(consumer.linesAfter("failed ")) > 0 })
-	if failure := consumer.linesAfter("failed ")[0]; !regexp.MustCompile(pattern).MatchString(failure) {
-		x.t.Errorf("the delivery failed with %q, want a match of %s", failure, pattern)
+	traffic, err := x.checkDownloaded(consumer, 0)
+	if got := traffic.Downloaded(); err == nil && (got < x.size || got > x.size+resumeSlack) {
+		err = fmt.Errorf("the link carried %d bytes for a body of %d", got, x.size)
 	}
+	return traffic, err
+}
+
+// checkFailure waits for the first failed delivery, and returns an error unless its report matches a pattern.
+func (x *transfer) checkFailure(consumer *program, pattern string) error {
+	x.t.Helper()
+	consumer.await("a failed delivery", func() bool { return consumer.hasExited() || len(consumer.linesAfter("failed ")) > 0 })
+	if failures := consumer.linesAfter("failed "); len(failures) == 0 || !regexp.MustCompile(pattern).MatchString(failures[0]) {
+		return fmt.Errorf("the deliveries failed with %q, want a match of %s", failures, pattern)
+	}
+	return nil
 }
 
 // expectNotHandled expects that no handler has reached the end of its input, and that the message is still there.

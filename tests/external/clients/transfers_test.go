@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/tests/support/faultylink"
 )
@@ -24,11 +25,6 @@ const (
 	// resumeSlack allows for bytes that had reached the client before a break, but not yet its SDK. It is far below faultAt, so
 	// a download that starts again exceeds it.
 	resumeSlack = mebibyte
-
-	// impatience is the stall timeout and the retry period, in seconds, of the scenarios that wait for them.
-	impatience = 2
-	// slowRate is in bytes a second. At this rate, reaching faultAt takes longer than impatience.
-	slowRate = 2.5e6
 
 	// corruptFailure matches the report of a damaged body.
 	corruptFailure = "^corrupt:"
@@ -51,29 +47,29 @@ type transferScenario struct {
 func transferScenarios() []transferScenario {
 	stream, file, both := []string{"stream"}, []string{"file"}, []string{"stream", "file"}
 	single := []int64{singleBytes}
-	breaks, silence := faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.Silence, At: faultAt}
 	return []transferScenario{
 		{name: "upload/clean", run: uploadCleanly},
-		{name: "upload/break", run: uploadResumes(breaks, settings{})},
-		{name: "upload/break with a pipe", run: uploadResumes(breaks, settings{"pipe": true}), cliOnly: true},
-		{name: "upload/silence", run: uploadResumes(silence, settings{"stall_timeout": impatience})},
-		{name: "upload/slowness", run: uploadSlowly},
+		{name: "upload/break", run: uploadAfterBreak(settings{})},
+		{name: "upload/break with a pipe", run: uploadAfterBreak(settings{"pipe": true}), cliOnly: true},
+		{name: "upload/silence", run: impatiently(uploadAfterSilence)},
+		{name: "upload/slowness", run: impatiently(uploadSlowly)},
 		{name: "upload/flipped bit", run: uploadWithFlippedBit},
 		{name: "upload/expired URL", run: uploadWithExpiredURL},
-		{name: "upload/outage", run: uploadInOutage},
+		{name: "upload/outage", run: impatiently(uploadInOutage)},
 		{name: "upload/delays only its key", run: uploadDelaysOnlyItsKey, sizes: single},
 
 		{name: "download/clean", run: downloadCleanly, modes: both},
-		{name: "download/break", run: downloadResumes(breaks, settings{}), modes: both},
-		{name: "download/silence", run: downloadResumes(silence, settings{"stall_timeout": impatience}), modes: both},
-		{name: "download/slowness", run: downloadSlowly, modes: both},
+		{name: "download/first bytes", run: streamBeginsEarly, modes: stream},
+		{name: "download/break", run: downloadAfterBreak, modes: both},
+		{name: "download/silence", run: impatiently(downloadAfterSilence), modes: both},
+		{name: "download/slowness", run: impatiently(downloadSlowly), modes: both},
 		{name: "download/flipped bit", run: streamWithFlippedBit, modes: stream},
 		{name: "download/flipped bit", run: fileWithFlippedBit, modes: file},
 		{name: "download/flipped bit on disk", run: downloadDamagedObject, modes: both},
 		{name: "download/expired URL", run: downloadWithExpiredURL, modes: both},
-		{name: "download/outage", run: downloadInOutage, modes: both},
-		{name: "download/late reader", run: downloadResumes(breaks, pausing("read_delay")), modes: stream},
-		{name: "download/pausing reader", run: downloadResumes(breaks, pausing("read_pause")), modes: stream},
+		{name: "download/outage", run: impatiently(downloadInOutage), modes: both},
+		{name: "download/late reader", run: impatiently(downloadWithPause("read_delay")), modes: stream},
+		{name: "download/pausing reader", run: impatiently(downloadWithPause("read_pause")), modes: stream},
 		{name: "download/for curl", run: urlForCurl, sizes: single, modes: []string{"url"}},
 	}
 }
@@ -125,13 +121,20 @@ func (s transferScenario) runWithEach(t *testing.T, binary string, workers []sdk
 	}
 }
 
-func impatient() settings { return settings{"stall_timeout": impatience, "retry_for": impatience} }
+// impatiently runs a scenario that waits for the stall timeout or the retry period, and that returns an error if one expires early.
+func impatiently(try func(x *transfer, timeout time.Duration) error) func(*testing.T, *transfer) {
+	return func(t *testing.T, x *transfer) { withGrowingTimeout(t, x, 2*time.Second, try) }
+}
 
-// pausing returns the settings of a handler that does not read for longer than the stall timeout and the retry period.
-func pausing(setting string) settings {
-	s := impatient()
-	s[setting] = impatience + 1
-	return s
+func impatient(timeout time.Duration) settings {
+	return settings{"stall_timeout": timeout.Seconds(), "retry_for": timeout.Seconds()}
+}
+
+func fault(kind faultylink.Kind) faultylink.Fault { return faultylink.Fault{Kind: kind, At: faultAt} }
+
+// slowerThan returns a rate at which reaching faultAt takes longer than timeout.
+func slowerThan(timeout time.Duration) faultylink.Rates {
+	return faultylink.Rates{PerConnection: faultAt / (1.5 * timeout.Seconds())}
 }
 
 // uploadCleanly also checks the progress reports, the content type, and the number of requests.
@@ -143,24 +146,35 @@ func uploadCleanly(t *testing.T, x *transfer) {
 	expectValue(t, "content type", message.Headers()["content-type"], "video/mp4")
 }
 
-// uploadResumes expects that only the request which a fault has hit is sent again.
-func uploadResumes(fault faultylink.Fault, s settings) func(*testing.T, *transfer) {
-	return func(t *testing.T, x *transfer) {
-		x.link.Inject(fault)
-		traffic, message := x.expectUploaded(x.startUpload(s))
-		expectValue(t, "uploaded bytes", traffic.Uploaded(), x.size+faultAt)
-		expectValue(t, "content type", message.Headers()["content-type"], "")
-	}
+func uploadAfterBreak(s settings) func(*testing.T, *transfer) {
+	return func(t *testing.T, x *transfer) { must(t, x.checkUploadResumes(faultylink.Break, s)) }
+}
+
+func uploadAfterSilence(x *transfer, timeout time.Duration) error {
+	return x.checkUploadResumes(faultylink.Silence, settings{"stall_timeout": timeout.Seconds()})
 }
 
 // uploadSlowly breaks an upload after it has made progress for longer than the stall timeout and the retry period.
-func uploadSlowly(t *testing.T, x *transfer) {
-	x.link.Limit(faultylink.Rates{PerConnection: slowRate})
-	uploadResumes(faultylink.Fault{Kind: faultylink.Break, At: faultAt}, impatient())(t, x)
+func uploadSlowly(x *transfer, timeout time.Duration) error {
+	x.link.Limit(slowerThan(timeout))
+	return x.checkUploadResumes(faultylink.Break, impatient(timeout))
+}
+
+// checkUploadResumes returns an error unless only the request which a fault has hit is sent again.
+func (x *transfer) checkUploadResumes(kind faultylink.Kind, s settings) error {
+	x.t.Helper()
+	x.link.Inject(fault(kind))
+	producer := x.startUpload(s)
+	if producer.wait() != 0 {
+		return fmt.Errorf("the upload failed:\n%s", producer.output())
+	}
+	traffic, message := x.expectUploaded(producer)
+	expectValue(x.t, "content type", message.Headers()["content-type"], "")
+	return checkValue("uploaded bytes", traffic.Uploaded(), x.size+faultAt)
 }
 
 func uploadWithFlippedBit(t *testing.T, x *transfer) {
-	x.link.Inject(faultylink.Fault{Kind: faultylink.FlipBit, At: faultAt})
+	x.link.Inject(fault(faultylink.FlipBit))
 	traffic, _ := x.expectUploaded(x.startUpload(settings{}))
 	repeated := map[int64]int64{singleBytes: singleBytes, partsBytes: partBytes}[x.size]
 	expectValue(t, "uploaded bytes", traffic.Uploaded(), x.size+repeated)
@@ -183,12 +197,16 @@ func countStatus(traffic faultylink.Traffic, status int) (n int) {
 }
 
 // uploadInOutage expects an error from a store that always fails, although each attempt sends all of its bytes.
-func uploadInOutage(t *testing.T, x *transfer) {
+func uploadInOutage(x *transfer, timeout time.Duration) error {
 	x.link.Inject(faultylink.Fault{Kind: faultylink.Outage})
-	producer := x.startUpload(impatient())
-	producer.expectFailure(outageFailure)
+	producer := x.startUpload(impatient(timeout))
+	producer.expectFailure("error ")
 	expectNoSignature(producer)
-	expectValue(t, "stored messages", len(x.keys()), 0)
+	expectValue(x.t, "stored messages", len(x.keys()), 0)
+	if output := producer.output(); !strings.Contains(output, outageFailure) {
+		return fmt.Errorf("the error does not contain %q:\n%s", outageFailure, output)
+	}
+	return nil
 }
 
 // uploadDelaysOnlyItsKey silences the upload of one key. Another key's upload and small message must pass it.
@@ -198,7 +216,7 @@ func uploadDelaysOnlyItsKey(t *testing.T, x *transfer) {
 		must(t, os.WriteFile(path, body, 0o600))
 		return path
 	}
-	x.link.Inject(faultylink.Fault{Kind: faultylink.Silence, At: faultAt})
+	x.link.Inject(fault(faultylink.Silence))
 	producer := x.workerWith(settings{"stall_timeout": 600}).start(t, "upload", x.gateway.url,
 		file("held", x.body), file("held", []byte("later")), file("large", x.body[:2*mebibyte]), file("small", []byte("small")))
 	producer.await("the other keys", func() bool { return x.link.Pending() == 0 && len(x.keys()) >= 2 })
@@ -218,70 +236,100 @@ func downloadCleanly(t *testing.T, x *transfer) {
 	expectEqual(t, "content types", consumer.linesAfter("type "), []string{storedType})
 }
 
-// downloadResumes expects a download to continue at the byte that a fault has hit.
-func downloadResumes(fault faultylink.Fault, s settings) func(*testing.T, *transfer) {
-	return func(_ *testing.T, x *transfer) {
-		x.store()
-		x.link.Inject(fault)
-		x.expectResumed(x.expectDownloaded(x.startDownload(s), 0))
-	}
+// streamBeginsEarly expects the handler to get the start of a body while the link holds back a later part.
+func streamBeginsEarly(_ *testing.T, x *transfer) {
+	x.store()
+	x.link.Inject(fault(faultylink.Silence))
+	consumer := x.startDownload(settings{"stall_timeout": 600})
+	consumer.awaitOutput("reading\n")
+	consumer.await("the silence", func() bool { return x.link.Pending() == 0 })
+	x.expectNotHandled(consumer)
+	x.link.BreakConnections()
+	x.expectDownloaded(consumer, 0)
+}
+
+func downloadAfterBreak(t *testing.T, x *transfer) {
+	must(t, x.checkDownloadResumes(settings{}, fault(faultylink.Break)))
+}
+
+func downloadAfterSilence(x *transfer, timeout time.Duration) error {
+	return x.checkDownloadResumes(settings{"stall_timeout": timeout.Seconds()}, fault(faultylink.Silence))
 }
 
 // downloadSlowly breaks a download after it has made progress for longer than the stall timeout and the retry period.
-func downloadSlowly(t *testing.T, x *transfer) {
+func downloadSlowly(x *transfer, timeout time.Duration) error {
 	x.store()
-	x.link.Limit(faultylink.Rates{PerConnection: slowRate})
-	x.link.Inject(faultylink.Fault{Kind: faultylink.Break, At: faultAt})
-	traffic := x.expectDownloaded(x.startDownload(impatient()), 0)
-	x.expectResumed(traffic)
-	expectValue(t, "requests", len(traffic), map[int64]int{singleBytes: 2, partsBytes: 4}[x.size])
+	x.link.Limit(slowerThan(timeout))
+	x.link.Inject(fault(faultylink.Break))
+	traffic, err := x.checkResumed(x.startDownload(impatient(timeout)))
+	if err != nil {
+		return err
+	}
+	return checkValue("requests", len(traffic), map[int64]int{singleBytes: 2, partsBytes: 4}[x.size])
+}
+
+// downloadWithPause breaks a download whose handler does not read for longer than the stall timeout and the retry period.
+func downloadWithPause(setting string) func(*transfer, time.Duration) error {
+	return func(x *transfer, timeout time.Duration) error {
+		s := impatient(timeout)
+		s[setting] = 1.5 * timeout.Seconds()
+		return x.checkDownloadResumes(s, fault(faultylink.Break))
+	}
+}
+
+// checkDownloadResumes stores the body, and downloads it with the given faults.
+func (x *transfer) checkDownloadResumes(s settings, faults ...faultylink.Fault) error {
+	x.t.Helper()
+	x.store()
+	x.link.Inject(faults...)
+	_, err := x.checkResumed(x.startDownload(s))
+	return err
 }
 
 // streamWithFlippedBit expects the first delivery to fail, and the second to succeed.
-func streamWithFlippedBit(_ *testing.T, x *transfer) {
+func streamWithFlippedBit(t *testing.T, x *transfer) {
 	x.store()
-	x.link.Inject(faultylink.Fault{Kind: faultylink.FlipBit, At: faultAt})
+	x.link.Inject(fault(faultylink.FlipBit))
 	consumer := x.startDownload(settings{})
 	x.expectDownloaded(consumer, 1)
-	x.awaitFailure(consumer, corruptFailure)
+	must(t, x.checkFailure(consumer, corruptFailure))
 }
 
 // fileWithFlippedBit expects the download to be repeated within the first delivery.
 func fileWithFlippedBit(t *testing.T, x *transfer) {
 	x.store()
-	x.link.Inject(faultylink.Fault{Kind: faultylink.FlipBit, At: faultAt})
+	x.link.Inject(fault(faultylink.FlipBit))
 	traffic := x.expectDownloaded(x.startDownload(settings{}), 0)
 	expectValue(t, "downloaded bytes", traffic.Downloaded(), 2*x.size)
 }
 
-func downloadDamagedObject(_ *testing.T, x *transfer) {
+func downloadDamagedObject(t *testing.T, x *transfer) {
 	x.store()
 	x.flipBitOnDisk()
 	consumer := x.startDownload(settings{})
-	x.awaitFailure(consumer, corruptFailure)
+	must(t, x.checkFailure(consumer, corruptFailure))
 	x.expectNotHandled(consumer)
 }
 
 // downloadWithExpiredURL lets the URL expire in the middle of a download.
 func downloadWithExpiredURL(t *testing.T, x *transfer) {
-	x.store()
-	x.link.Inject(faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.ExpireURL})
-	x.expectResumed(x.expectDownloaded(x.startDownload(settings{}), 0))
+	must(t, x.checkDownloadResumes(settings{}, fault(faultylink.Break), faultylink.Fault{Kind: faultylink.ExpireURL}))
 	expectValue(t, "renewals", len(x.gateway.received(isExtension)), 1)
 }
 
 // downloadInOutage ends a download halfway. The handler must get an error and no end of input, and the message must stay.
-func downloadInOutage(t *testing.T, x *transfer) {
+func downloadInOutage(x *transfer, timeout time.Duration) error {
 	x.store()
-	x.link.Inject(faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.Outage})
-	consumer := x.startDownload(impatient())
-	x.awaitFailure(consumer, outageFailure)
+	x.link.Inject(fault(faultylink.Break), faultylink.Fault{Kind: faultylink.Outage})
+	consumer := x.startDownload(impatient(timeout))
+	if err := x.checkFailure(consumer, outageFailure); err != nil {
+		return err
+	}
 	x.expectNotHandled(consumer)
 	expectNoSignature(consumer)
 
 	x.link.Inject()
-	consumer.expectExit(0)
-	expectEqual(t, "digests", consumer.linesAfter("sha256 "), []string{x.digest()})
+	return x.checkHandledOnce(consumer)
 }
 
 // urlForCurl lets the server deliver the body as it prefers, so the SDK may have to ask for the URL.

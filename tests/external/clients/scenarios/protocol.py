@@ -116,7 +116,6 @@ def block(message: Message) -> None:
 
 @contextmanager
 def reporting_flush() -> Iterator[None]:
-    emit("flush started")
     try:
         yield
     except SpillwayError:

@@ -20,10 +20,19 @@ def produce(client: Client) -> None:
     with Producer(client, "jobs") as producer:
         for line in sys.stdin:
             if line == "flush\n":
-                threading.Thread(target=flush, args=[producer]).start()
+                start_flush(producer)
             else:
                 key, body = line.split()
                 producer.send(body, key=key)
+
+
+def start_flush(producer: Producer) -> None:
+    """Returns once the flush waits for the messages so far, or has ended."""
+    thread = threading.Thread(target=flush, args=[producer])
+    thread.start()
+    while (frame := sys._current_frames().get(thread.ident or 0)) and frame.f_code.co_name != "wait":
+        time.sleep(protocol.POLL_INTERVAL)
+    protocol.emit("flush started")
 
 
 def flush(producer: Producer) -> None:
@@ -107,6 +116,7 @@ def read_digest(message: Message, mode: str) -> str:
         if mode == "file":
             protocol.emit("downloaded")
         digest = hashlib.sha256(body.read(protocol.MIB))
+        protocol.emit("reading")
         time.sleep(protocol.settings.get("read_pause", 0))
         while chunk := body.read(protocol.MIB):
             digest.update(chunk)

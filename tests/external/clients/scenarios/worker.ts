@@ -184,7 +184,10 @@ async function printDigest(chunks: AsyncIterable<Uint8Array>) {
   let length = 0;
   for await (const chunk of chunks) {
     digest.update(chunk);
-    if (length < MIB && length + chunk.length >= MIB) await sleep(1000 * read_pause);
+    if (length < MIB && length + chunk.length >= MIB) {
+      console.error("reading");
+      await sleep(1000 * read_pause);
+    }
     length += chunk.length;
   }
   console.error(`sha256 ${digest.digest("hex")}`);

@@ -25,6 +25,7 @@ async def produce(client: AsyncClient) -> None:
 
 
 async def flush(producer: AsyncProducer) -> None:
+    protocol.emit("flush started")  # no other task runs before the flush waits
     with protocol.reporting_flush():
         await producer.flush()
 
@@ -113,6 +114,7 @@ async def download(client: AsyncClient, mode: str) -> None:
 async def stream_digest(message: Message) -> str:
     async with message.aopen() as body:
         digest = hashlib.sha256(await body.read(protocol.MIB))
+        protocol.emit("reading")
         await asyncio.sleep(protocol.settings.get("read_pause", 0))
         async for chunk in body:
             digest.update(chunk)

@@ -18,6 +18,7 @@ import (
 	"os/signal"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -105,7 +106,7 @@ func produce(ctx context.Context, c *client.Client, s settings) error {
 	var futures []*client.Future
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if lines.Text() == "flush" {
-			go flush(ctx, producer)
+			startFlush(ctx, producer)
 			continue
 		}
 		key, body, _ := strings.Cut(lines.Text(), " ")
@@ -123,13 +124,31 @@ func produce(ctx context.Context, c *client.Client, s settings) error {
 	return producer.Close(ctx)
 }
 
-func flush(ctx context.Context, producer *client.Producer) {
+// watchedContext reports when a function begins to wait for it.
+type watchedContext struct {
+	context.Context
+	onWait func()
+}
+
+func (c watchedContext) Done() <-chan struct{} {
+	c.onWait()
+	return c.Context.Done()
+}
+
+// startFlush returns once the flush waits for the messages so far, or has ended.
+func startFlush(ctx context.Context, producer *client.Producer) {
+	started := make(chan struct{})
+	markStarted := sync.OnceFunc(func() { close(started) })
+	go func() {
+		defer markStarted()
+		if err := producer.Flush(watchedContext{ctx, markStarted}); err != nil {
+			fmt.Fprintln(os.Stderr, "flush failed")
+			return
+		}
+		fmt.Fprintln(os.Stderr, "flush succeeded")
+	}()
+	<-started
 	fmt.Fprintln(os.Stderr, "flush started")
-	if err := producer.Flush(ctx); err != nil {
-		fmt.Fprintln(os.Stderr, "flush failed")
-		return
-	}
-	fmt.Fprintln(os.Stderr, "flush succeeded")
 }
 
 func sendFile(ctx context.Context, c *client.Client, path string) error {
@@ -159,9 +178,15 @@ func consume(ctx context.Context, c *client.Client, s settings, handler client.H
 	if err != nil {
 		return err
 	}
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	defer context.AfterFunc(ctx, func() { fmt.Fprintln(os.Stderr, "stopping") })()
+	terminated := make(chan os.Signal, 1)
+	signal.Notify(terminated, syscall.SIGTERM)
+	go func() {
+		<-terminated
+		stop() // unlike context.AfterFunc, this prints only after the consumer's own contexts have ended too
+		fmt.Fprintln(os.Stderr, "stopping")
+	}()
 	if s.Health {
 		stopReporting := reportHealth(consumer)
 		defer stopReporting()

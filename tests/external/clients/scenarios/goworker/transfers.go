@@ -107,6 +107,7 @@ func digestLine(body io.Reader, pause time.Duration) (string, error) {
 	if _, err := io.CopyN(digest, body, mebibyte); err != nil && !errors.Is(err, io.EOF) {
 		return "", err
 	}
+	fmt.Fprintln(os.Stderr, "reading")
 	time.Sleep(pause)
 	if _, err := io.Copy(digest, body); err != nil {
 		return "", err
