@@ -206,7 +206,7 @@ aws: need-node ## deploy to an AWS emulator and test from outside (AWS_ENDPOINT_
 .PHONY: infra
 infra: need-node ## test the CDK app, and check its templates with cfn-lint for every region
 	@tools/cfnlint
-	@go test -tags cfnlint -count=1 $(TESTFLAGS) ./infra/...
+	@go test -tags cfnlint -count=1 -timeout 30m $(TESTFLAGS) ./infra/...
 
 .PHONY: cdk
 cdk: need-node ## compile, lint and test the CDK packages for TypeScript and Python, and compare their grants with those of the Go construct

@@ -3,6 +3,9 @@
 //
 // Create listeners and servers inside the bubble that uses them. Connections have no buffer: a write blocks until the
 // other side has read it.
+//
+// httptest.NewTestServer cannot replace this package: it has no listener to give to a server, its connections have an
+// unlimited buffer, so that no client can stall a response, and it never refuses a connection.
 package memnet
 
 import (
