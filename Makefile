@@ -36,12 +36,12 @@ build: ## compile everything; the programs go to bin/
 	@mkdir -p $(BIN) && go build -o $(BIN)/ ./cmd/...
 
 .PHONY: test
-test: ## run the unit and system tests, or another suite (SUITE, TESTFLAGS, SEED); SUITE=help lists the suites
+test: ## test the product through its interfaces, or run another suite (SUITE, TESTFLAGS, SEED); SUITE=help lists the suites
 	@$(MAKE) -f tests/suites.mk $(SUITE)
 
 .PHONY: test-all
-test-all: ## run the suites quick, extras, slow and profiles, which need only Go
-	@$(MAKE) -f tests/suites.mk quick extras slow profiles
+test-all: ## run the suites quick, unit, extras, slow and profiles, which need only Go
+	@$(MAKE) -f tests/suites.mk quick unit extras slow profiles
 
 .PHONY: check
 check: ## run all static checks, or one (NAME); NAME=help lists them

@@ -12,7 +12,7 @@ kill failover soak soak-faults soak-postgres aws: SEED =
 # Only these check the targets that depend on the machine's speed or on a draw of the Lambda model (tests/support/targets).
 slow postgres aws kill failover soak-faults flood: export SPILLWAY_TARGETS ?= exact
 # Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
-quick extras like-macos compat drivers sim-fixed smoke-floods smoke-backup flood flood-search stress mutate: export GOGC ?= 400
+quick unit extras like-macos compat drivers sim-fixed smoke-floods smoke-backup flood flood-search stress mutate: export GOGC ?= 400
 
 # A marker in its name says where a test runs (docs/internals/testing.md).
 SLOW := _Slow$$
@@ -20,16 +20,23 @@ SMOKE := _Smoke$$
 # The packages in which every test is slow, and those that need Node.js. All others are quick; tools/checks reads these lines.
 SLOW_PACKAGES := /tests/(sim|compat|crash|perf)(/|$$)|/cmd/spillway-sim$$|/aws/cost$$|/docs$$|/(dynamometa|s3blob)$$
 NODE_PACKAGES := /infra(/|$$)
-# The quick packages that `extras` runs instead of `quick`: the development tools, the test fixtures, and
-# the OpenTelemetry adapter, whose SDK nothing else compiles.
+# Three suites share the quick packages. `quick` tests the product through its interfaces, which takes few test binaries.
+# `extras` has the development tools, the test fixtures, and the OpenTelemetry adapter, whose SDK nothing else compiles.
+# `unit` has the rest.
+PRODUCT_PACKAGES := /tests/(system/|platform$$)|/cmd/spillway$$|/pkg/local$$
 EXTRA_PACKAGES := /tools/|/tests/support/|/oteltrace$$
 # The packages of `postgres` that run alone, because they hold a rate of messages and limit the time of a recovery.
 TIMED_PACKAGES := /tests/crash/
 # The packages of `race` and `stress`: those whose goroutines share state in a server or a client.
 CONCURRENT_PACKAGES := /internal/(server|system|background(/compact)?|transport/(rest|sqsapi)|lib/(keylock|notify|tasks))$$|/pkg/client$$
 CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/(produce|consume|catalog|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
-# The quick tests that `race` leaves to `race-all`. They repeat one path for each fault or for many megabytes, which is slow under the detector.
-REPETITIVE := (Each|Every)Step|^TestSnapshotIsDueOnlyIfItShortensARestore$$|^TestTextWithTooManyEscapesIsSentInBase64$$|^TestResponseEndsAtItsEncodedLimit$$
+# The quick tests that `race` leaves to `unit` and `race-all`. They repeat one path for each fault, layout or megabyte, which
+# takes eight times as long under the detector.
+REPETITIVE := (Each|Every)Step|AfterAFault$$|DespiteFailures$$|(Are|Is)(Not)?Freed|^TestFailingMessages|^TestDeliveryRules$$
+REPETITIVE := $(REPETITIVE)|^Test(SettledMessagesAreClaimableWhenPromised|WorkStaysDueWhenTimeRunsOut|KeyKeepsItsOrderAcrossRetries)$$
+REPETITIVE := $(REPETITIVE)|^Test(SnapshotIsDueOnlyIfItShortensARestore|TextWithTooManyEscapesIsSentInBase64|ResponseEndsAtItsEncodedLimit)$$
+# If set, `unit` leaves out the tests that `race` runs, as the gate does.
+WITH_RACE ?=
 # The tests of the suites `sdk-go`, `sdk-python` and `sdk-typescript`, which `clients` and `compat` leave out.
 SDK_TESTS := ^Test(Go|Python|TypeScript)SDK$$
 # The packages that `race-all` leaves out, because the race detector would find nothing: they use one goroutine,
@@ -40,8 +47,8 @@ PLATFORM_PACKAGES := /(osfile|boltmeta|fileblob|diskspace|bucketbackup|store/pos
 # How many packages, and parallel tests of a package, run at once: twice the cores, because many tests wait for disks and processes.
 TEST_PARALLEL ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 
-# The deployment profiles of `profiles`.
-PROFILES ?= embedded postgresql aws-process lambda
+# The deployment profiles of `profiles`. `quick` and `slow` run on the fourth, embedded.
+PROFILES ?= postgresql aws-process lambda
 # The duration of each fuzz target, the kills of `kill`, and the duration and kills of `soak`.
 FUZZTIME ?= 20s
 SPILLWAY_KILLS ?= 30
@@ -76,17 +83,20 @@ ONLY ?=
 RELEASE ?=
 
 go_test = tools/gotest
-go_test_quick = TESTS_ARE_SHORT=1 $(go_test) -p $(TEST_PARALLEL) -parallel $(TEST_PARALLEL) -skip '$(SLOW)' $(TESTFLAGS)
+go_test_quick = TESTS_ARE_SHORT=1 $(go_test) -timeout 30m -p $(TEST_PARALLEL) -parallel $(TEST_PARALLEL) -skip '$(SLOW)' $(TESTFLAGS)
 go_test_race = CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(go_test) -race
 # -find keeps go from downloading the dependencies of packages that a target leaves out.
 list_tested = go list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
 quick_packages = $$($(list_tested) | grep -vE '$(NODE_PACKAGES)|$(SLOW_PACKAGES)')
+unit_packages = $$(echo "$(quick_packages)" | grep -vE '$(PRODUCT_PACKAGES)|$(EXTRA_PACKAGES)')
 slow_packages = $$($(list_tested) | grep -E '$(SLOW_PACKAGES)')
 concurrent_packages = $$($(list_tested) | grep -E '$(CONCURRENT_PACKAGES)')
 test_files_format = {{range .TestGoFiles}}{{$$.ImportPath}}/{{println .}}{{end}}{{range .XTestGoFiles}}{{$$.ImportPath}}/{{println .}}{{end}}
-quick_test_files = $$(go list -find -f '$(test_files_format)' $(quick_packages) | sed "s|^$$(go list -m)/||")
-# Naming only these packages saves linking the test binaries of all the others a second time.
-packages_with_slow_tests = $$(grep -lE '^func Test.*_Slow\(' $(quick_test_files) | $(to_packages))
+# $(call packages_with,PATTERN,PACKAGES) selects the packages with a test whose name matches. That saves linking all the others.
+packages_with = $$(go list -find -f '$(test_files_format)' $(2) | sed "s|^$$(go list -m)/||" | \
+	xargs awk -F '[ (]' '/^func Test/ && $$2 ~ /$(1)/ { print FILENAME }' | $(to_packages))
+packages_with_slow_tests = $(call packages_with,$(SLOW),$(quick_packages))
+packages_with_repetitive_tests = $(call packages_with,$(REPETITIVE),$(concurrent_packages))
 postgres_smoke_packages = $$(grep -lE '^func Test.*_Smoke\(' $(postgres_files) | $(to_packages))
 # Naming these tests keeps the other tests of their packages from running again.
 postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|' -))$$
@@ -103,9 +113,20 @@ with_emulator = AWS_EC2_METADATA_DISABLED=true $(if $(AWS_ENDPOINT_URL),,tools/m
 ##@ Suites that need only Go
 
 .PHONY: quick
-quick: ## run the unit and system tests
+quick: ## test the product through its APIs and its command line (the default)
 	@echo "testing with SEED=$(SPILLWAY_SEED)"
-	@$(go_test_quick) $$(echo "$(quick_packages)" | grep -vE '$(EXTRA_PACKAGES)')
+	@$(go_test_quick) $$(echo "$(quick_packages)" | grep -E '$(PRODUCT_PACKAGES)')
+
+.PHONY: unit
+unit: ## run the unit tests
+ifeq ($(WITH_RACE),)
+	@$(go_test_quick) $(unit_packages)
+else
+	@status=0; \
+	$(go_test_quick) $$(echo "$(unit_packages)" | grep -vE '$(CONCURRENT_PACKAGES)') || status=$$?; \
+	$(go_test_quick) -run '$(REPETITIVE)' $(packages_with_repetitive_tests) || status=$$?; \
+	exit $$status
+endif
 
 .PHONY: extras
 extras: ## run the project's checks, and the tests of the tools, the test fixtures and the OpenTelemetry adapter
@@ -119,7 +140,7 @@ slow: ## run the slow packages and the slow tests
 	exit $$status
 
 .PHONY: profiles
-profiles: ## run all system tests on each deployment profile (PROFILES)
+profiles: ## run all system tests on the other deployment profiles (PROFILES)
 	@status=0; \
 	for profile in $(PROFILES); do \
 		echo "testing the profile $$profile"; \

@@ -21,7 +21,7 @@ jobs:
     uses: ./.github/workflows/platforms.yml
 
   macos:
-    name: make test on macOS
+    name: quick tests on macOS
     runs-on: macos-15
     timeout-minutes: 60
     steps:
@@ -33,6 +33,7 @@ jobs:
           go-version: "1.27"
       - run: go run ./cmd/spillway demo
       - run: make test
+      - run: make test SUITE=unit
 
   long:
     name: ${{ matrix.suite }}

@@ -13,7 +13,7 @@
 //   - messages cite the manual through manual.Link, and every cited page and heading exists;
 //   - the TypeScript SDK has no import cycle;
 //   - the SDKs have the names and constants of docs/internals/consumers.md;
-//   - the tests of `make test` do not depend on real time, and take their randomness from the run's seed.
+//   - the quick tests do not depend on real time, and take their randomness from the run's seed.
 //
 // Declare an exception in place, with its reason:
 //

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// SlowPackages returns the pattern in tests/suites.mk for the packages that `make test` leaves out.
+// SlowPackages returns the pattern in tests/suites.mk for the packages without quick tests.
 func SlowPackages(makefile string) (*regexp.Regexp, error) {
 	var patterns []string
 	for _, match := range regexp.MustCompile(`(?m)^(?:SLOW|NODE)_PACKAGES := (.+)$`).FindAllStringSubmatch(makefile, -1) {
@@ -23,18 +23,18 @@ func SlowPackages(makefile string) (*regexp.Regexp, error) {
 	return regexp.Compile(strings.Join(patterns, "|"))
 }
 
-// QuickTests is the test code of one package that `make test` compiles.
+// QuickTests is the test code of one package that needs no build tag.
 type QuickTests struct {
 	src   *Source
 	files []*File
 	info  *types.Info
-	// roots are the functions that `make test` runs.
+	// roots are the functions that run as quick tests.
 	roots []ast.Node
 	// decls maps each package-level object and each method to its declaration.
 	decls map[types.Object]ast.Node
 }
 
-// LoadQuickTests resolves the names in the test code of `make test`. Imported packages are not loaded, which would
+// LoadQuickTests resolves the names in the code of the quick tests. Imported packages are not loaded, which would
 // take many seconds, so only the names that the test files declare themselves are resolved.
 func LoadQuickTests(src *Source, slow *regexp.Regexp) []*QuickTests {
 	var all []*QuickTests

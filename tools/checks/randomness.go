@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Randomness reports the places where a test of `make test` draws random values that no seed reproduces.
+// Randomness reports the places where a quick test draws random values that no seed reproduces.
 func Randomness(q *QuickTests) []Problem {
 	var problems []Problem
 	q.walk(q.roots, func(n ast.Node) bool {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// RealTime reports the places where a test of `make test` sleeps, sets a timer or measures elapsed time outside a
+// RealTime reports the places where a quick test sleeps, sets a timer or measures elapsed time outside a
 // synctest bubble. A timeout of wait.Limit is allowed, because it only ends a hang.
 //
 // A test or subtest that starts a bubble is assumed to run its function literals and its helpers in that bubble, so only

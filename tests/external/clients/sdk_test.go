@@ -97,7 +97,7 @@ func TestTypeScriptPackage(t *testing.T) {
 		ln -s "$0"/undici node_modules`
 	run(t, tests, []string{"sh", "-c", link, node})
 	compile(t, tests)
-	run(t, tests, []string{"sh", "-c", "node --test *.test.js"}, append(env, consumerRules(t))...)
+	run(t, tests, []string{"sh", "-c", "node --test --test-concurrency=4 *.test.js"}, append(env, consumerRules(t))...)
 
 	runCommonJS(t, built(t, source, "*.tgz"), env)
 	run(t, examples, []string{"node", "--input-type=commonjs", "--eval", `new (require("spillway-mq").Client)()`})

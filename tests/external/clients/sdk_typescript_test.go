@@ -28,7 +28,7 @@ func runTypeScriptTests(t *testing.T) {
 	run(t, dir, []string{"cp", "-R", buildTypeScriptSDK(t) + "/dist", "."})
 	run(t, dir, []string{node + "/.bin/tsc", "--project", "tsconfig.web.json"})
 	run(t, dir, []string{"sh", "-c", `"$0" --checkJs --rootDir . --outDir out examples/*.ts tests/*.ts *.*ts worker.js ` + tscFlags, node + "/.bin/tsc"})
-	run(t, dir+"/out/tests", []string{"sh", "-c", "node --test *.test.js"}, append(sdkServer(t), consumerRules(t))...)
+	run(t, dir+"/out/tests", []string{"sh", "-c", "node --test --test-concurrency=4 *.test.js"}, append(sdkServer(t), consumerRules(t))...)
 }
 
 func lintTypeScript(t *testing.T) {
