@@ -50,8 +50,8 @@ type request struct {
 		Ack         []string
 		Deliver     string
 	}
-	// settlement holds the body of an ack or a release.
-	settlement wire.ReleaseRequest
+	// release holds the body of a release.
+	release wire.ReleaseRequest
 	// isExcuse is set for the extension with which a worker announces its stop.
 	isExcuse bool
 	// finished is set once the gateway has responded, or has noticed that the client gave up.
@@ -68,14 +68,13 @@ func isEndPoll(r *request) bool {
 	return r.method == http.MethodDelete && strings.Contains(r.path, "/polls/")
 }
 func isExcuse(r *request) bool   { return r.isExcuse }
-func isAck(r *request) bool      { return path.Base(r.path) == "ack" }
 func isRelease(r *request) bool  { return path.Base(r.path) == "release" }
-func carriesAck(r *request) bool { return isAck(r) || len(r.claim.Ack) > 0 }
+func carriesAck(r *request) bool { return path.Base(r.path) == "ack" || len(r.claim.Ack) > 0 }
 func isLongPoll(r *request) bool { return r.claim.Wait > 0 }
 
 // isFailure matches a release that counts its deliveries.
 func isFailure(r *request) bool {
-	return isRelease(r) && (r.settlement.CountDelivery == nil || *r.settlement.CountDelivery)
+	return isRelease(r) && (r.release.CountDelivery == nil || *r.release.CountDelivery)
 }
 
 func (d *deployment) startGateway() *gateway {
@@ -102,9 +101,9 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			g.t.Errorf("decode a claim request: %v", err)
 		}
 	}
-	if isAck(received) || isRelease(received) {
-		if err := json.Unmarshal(body, &received.settlement); err != nil {
-			g.t.Errorf("decode the request to %s: %v", r.URL.Path, err)
+	if isRelease(received) {
+		if err := json.Unmarshal(body, &received.release); err != nil {
+			g.t.Errorf("decode a release: %v", err)
 		}
 	}
 	defer received.finished.Store(true)

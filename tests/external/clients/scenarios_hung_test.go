@@ -46,8 +46,8 @@ func (w timedWorker) expectRetriesOnlyAfterTimeouts(deliveries ...[]delivery) {
 	}
 	isTimeout := regexp.MustCompile(`(?i)timeout|timed out`)
 	for _, r := range w.gateway.received(isFailure) {
-		if !isTimeout.MatchString(r.settlement.Reason) {
-			w.t.Errorf("the worker has failed a message with the reason %q", r.settlement.Reason)
+		if !isTimeout.MatchString(r.release.Reason) {
+			w.t.Errorf("the worker has failed a message with the reason %q", r.release.Reason)
 		}
 	}
 }

@@ -150,10 +150,10 @@ func jitterOfDefaultBackoff(t *testing.T, f *fixture) {
 	failWithJitter(t, f, g.url, backoff)
 	var delays []float64
 	for _, r := range g.received(isFailure) {
-		if r.settlement.Delay == nil {
+		if r.release.Delay == nil {
 			t.Fatal("a release has no delay")
 		}
-		delays = append(delays, *r.settlement.Delay)
+		delays = append(delays, *r.release.Delay)
 	}
 	if low, high := slices.Min(delays), slices.Max(delays); low == high || low < backoff.Seconds()/2 || high > backoff.Seconds() {
 		t.Errorf("the worker chose the delays %v, want them spread between %v and %v", delays, backoff/2, backoff)
