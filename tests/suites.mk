@@ -10,7 +10,7 @@ export PYTHONHASHSEED ?= 1
 # Only these long runs let their tests choose fresh seeds, unless the command line sets SEED.
 kill failover soak soak-faults soak-postgres aws: SEED =
 # Only these check the targets that depend on the machine's speed or on a draw of the Lambda model (tests/support/targets).
-slow postgres aws kill failover soak-faults flood: export SPILLWAY_TARGETS ?= exact
+slow postgres clients aws kill failover soak-faults flood: export SPILLWAY_TARGETS ?= exact
 # Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
 quick unit extras like-macos compat drivers sim-fixed smoke-floods smoke-backup flood flood-search stress mutate: export GOGC ?= 400
 

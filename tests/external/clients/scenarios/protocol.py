@@ -5,11 +5,10 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlencode, urlsplit
 
 from spillway import AsyncConsumer, Consumer, DeadLetter, Message, Postpone, Retry, SpillwayError
 
@@ -84,27 +83,18 @@ def throwing_hook(_: object) -> None:
     raise HookError
 
 
-def address_of(url: str) -> tuple[str, int]:
-    host, _, port = urlsplit(url).netloc.rpartition(":")
-    return host, int(port)
+def query(message: Message) -> dict[str, str]:
+    return {"id": message.id, "key": message.key.decode(), "attempt": str(message.attempt)}
 
 
-def report_request(message: Message, body: bytes) -> bytes:
-    """Encodes a handler's request to the test. Loading an HTTP library would double the CPU time of most scenarios."""
-    query = urlencode({"id": message.id, "key": message.key.decode(), "attempt": message.attempt})
-    return f"POST /?{query} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
-
-
-def raise_for_response(response: bytes) -> None:
-    status_line, *lines = response.partition(b"\r\n\r\n")[0].decode().split("\r\n")
-    headers = dict(line.split(": ", 1) for line in lines)
+def raise_for_response(status: int, headers: Mapping[str, str]) -> None:
     if "Dead-Letter" in headers:
         raise DeadLetter(headers["Dead-Letter"])
     if "Postpone" in headers:
         raise Postpone(float(headers["Postpone"]))
     if "Retry-After" in headers:
         raise Retry(float(headers["Retry-After"]))
-    if (status := status_line.split()[1]) != "200":
+    if status != 200:
         raise ValueError(f"status {status}")
 
 

@@ -2,14 +2,15 @@
 
 import hashlib
 import signal
-import socket
 import sys
 import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
+from urllib.parse import urlencode
 
 import protocol
+import urllib3
 
 from spillway import Client, Consumer, Message, Producer, Result, SpillwayError
 
@@ -57,9 +58,9 @@ def report(message: Message, body: bytes) -> None:
     finished = threading.Event()
     threading.Thread(target=watch_cancellation, args=[message, finished], daemon=True).start()
     try:
-        with socket.create_connection(protocol.address_of(arguments[0])) as test, test.makefile("rb") as response:
-            test.sendall(protocol.report_request(message, body))
-            protocol.raise_for_response(response.read())
+        url = f"{arguments[0]}?{urlencode(protocol.query(message))}"
+        response = urllib3.request("POST", url, body=body, timeout=None, retries=False)
+        protocol.raise_for_response(response.status, response.headers)
     finally:
         finished.set()
 

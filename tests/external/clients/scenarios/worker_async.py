@@ -7,6 +7,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import aiohttp
 import protocol
 
 from spillway import AsyncClient, AsyncConsumer, AsyncProducer, Message, Result, SpillwayError
@@ -44,22 +45,19 @@ async def consume(client: AsyncClient, handler: Callable[[Message], Awaitable[Re
 
 
 async def report(message: Message, body: bytes) -> None:
-    request = asyncio.create_task(exchange(protocol.report_request(message, body)))
+    request = asyncio.create_task(post(message, body))
     while not request.done():
         try:
             await asyncio.wait([request])
         except asyncio.CancelledError:
             protocol.emit(f"cancelled {message.id}")
-    protocol.raise_for_response(request.result())
+    request.result()
 
 
-async def exchange(request: bytes) -> bytes:
-    reader, writer = await asyncio.open_connection(*protocol.address_of(arguments[0]))
-    try:
-        writer.write(request)
-        return await reader.read()
-    finally:
-        writer.close()
+async def post(message: Message, body: bytes) -> None:
+    query, no_timeout = protocol.query(message), aiohttp.ClientTimeout()
+    async with aiohttp.request("POST", arguments[0], params=query, data=body, timeout=no_timeout) as response:
+        protocol.raise_for_response(response.status, response.headers)
 
 
 async def block(message: Message) -> None:
