@@ -12,7 +12,7 @@ kill failover soak soak-faults soak-postgres aws: SEED =
 # Only these check the targets that depend on the machine's speed or on a draw of the Lambda model (tests/support/targets).
 slow postgres clients aws kill failover soak-faults flood: export SPILLWAY_TARGETS ?= exact
 # Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
-quick unit extras like-macos compat drivers sim-fixed smoke-floods smoke-backup flood flood-search stress mutate: export GOGC ?= 400
+quick unit extras profiles like-macos compat drivers sim-fixed smoke-floods smoke-backup flood flood-search stress mutate: export GOGC ?= 400
 
 # A marker in its name says where a test runs (docs/internals/testing.md).
 SLOW := _Slow$$
