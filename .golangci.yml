@@ -166,7 +166,7 @@ linters:
         background:
           list-mode: lax
           files: ["${config-path}/internal/background/**", "!$test"]
-          deny: [{pkg: github.com/spillway-mq/spillway, desc: "jobs import only the engine, store and lib"}]
+          deny: [{pkg: github.com/spillway-mq/spillway, desc: "background tasks import only the engine, store and lib"}]
           allow: [*queue, *batch, *api, *lib, *store, *core, *admin, *features, *monitor, &background github.com/spillway-mq/spillway/internal/background]
         system:
           list-mode: lax

@@ -182,7 +182,7 @@ func (n *node) do(t *testing.T, c step) step {
 	method, path, _ := strings.Cut(c.Do, " ")
 	switch method {
 	case "work":
-		n.runJobs(t)
+		n.runTasks(t)
 		return c
 	case "redrive":
 		must(t, n.system.Redrive.Run(t.Context()))
@@ -262,8 +262,8 @@ func (n *node) mustDo(t *testing.T, out any, request, body string, headers ...st
 	}
 }
 
-// runJobs runs the background tasks of a server once: promotion, compaction and scaling.
-func (n *node) runJobs(t *testing.T) {
+// runTasks runs the background tasks of a server once: promotion, compaction and scaling.
+func (n *node) runTasks(t *testing.T) {
 	t.Helper()
 	ctx := t.Context()
 	_, _, err := delaytest.PromoteAll(ctx, n.system.Delay)

@@ -230,7 +230,7 @@ func (s *scenario) compactedAndFileTopics() {
 		s.do("POST /v1/topics/table/messages", `{"messages":[{"key":"k0","body":""}]}`)
 		for range 12 {
 			s.advance(2 * time.Hour)
-			s.runJobs(s.t)
+			s.runTasks(s.t)
 		}
 	}
 	s.do("POST /v1/topics/table/messages", `{"messages":[{"key":"k1","body":"newest"}]}`)
@@ -249,9 +249,9 @@ func (s *scenario) longLog() {
 		s.do("POST /v1/topics/log/messages", fmt.Sprintf(`{"messages":[{"body":"line %d"}]}`, i))
 	}
 	s.advance(queue.CompactAge + time.Minute)
-	s.runJobs(s.t)
+	s.runTasks(s.t)
 	s.advance(queue.GracePeriod + time.Minute)
-	s.runJobs(s.t)
+	s.runTasks(s.t)
 }
 
 // delayedMessages stores single delayed messages, and a group in which one is canceled and one is edited.
@@ -375,7 +375,7 @@ func (s *scenario) archivedSegments() {
 		open = s.do("POST "+topic+"/segments/merge", fmt.Sprintf(`{"segments":%s}`, parts)).Made[0]
 		s.advance(time.Second)
 	}
-	s.runJobs(s.t)
+	s.runTasks(s.t)
 	s.do("PUT "+topic+"/subscriptions/read", `{"ordering":"key"}`)
 	s.record(step{Do: "GET " + topic}, step{Do: "GET " + topic + "/segments?state=sealed&limit=20"}, step{Do: "GET " + topic + "/messages"})
 	m, err := s.system.Catalog.Reload(s.t.Context(), "archived")
@@ -459,7 +459,7 @@ func (s *scenario) claimsInFlight() {
 	s.do("DELETE /v1/topics/gone", "")
 	s.do("POST /v1/topics/orders/uploads", `{"objects":[{"size":5}]}`)
 	s.node.do(s.t, step{Do: "sweep"})
-	s.runJobs(s.t)
+	s.runTasks(s.t)
 }
 
 // readSteps returns steps that read all data and change nothing.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/spillway-mq/spillway/bench/internal/background"
+	"github.com/spillway-mq/spillway/bench/internal/jobs"
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 	"github.com/spillway-mq/spillway/bench/internal/result"
 	"github.com/spillway-mq/spillway/bench/internal/systems/spillway"

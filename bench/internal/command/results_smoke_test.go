@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/bench/internal/background"
+	"github.com/spillway-mq/spillway/bench/internal/jobs"
 )
 
 // TestSmokeResults runs one pair of small backlogs. The command itself fails unless each job has its result and is counted.

@@ -38,7 +38,7 @@ func divisions(speedup int) []division {
 		},
 		// A run of the compactor is limited to 20 accelerated minutes, and begins no step in the second half of them.
 		{files: "internal/background/compact/compact.go", values: []string{"stepTime"}, by: max(1, speedup/60)},
-		{files: "internal/background/jobs.go", values: []string{"CompactInterval", "SweepInterval"}, by: speedup},
+		{files: "internal/background/background.go", values: []string{"CompactInterval", "SweepInterval"}, by: speedup},
 		{files: "internal/core/segment/*.go", values: []string{age, slack, "queue.PageTTL"}, by: speedup},
 		{files: "internal/store/meta/record/garbage.go", values: []string{grace}, by: speedup},
 		{files: "internal/admin/topics/*.go", values: []string{"firstRetentionDelay", "queue.MinRetention"}, by: speedup},

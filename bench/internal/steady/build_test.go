@@ -10,7 +10,7 @@ func TestDivisionsMatchTheSource(t *testing.T) {
 	if _, err := divide("../../..", divisions(DefaultSpeedup)); err != nil {
 		t.Error(err)
 	}
-	unknown := []division{{files: "internal/background/jobs.go", values: []string{"noSuchInterval"}, by: 2}}
+	unknown := []division{{files: "internal/background/background.go", values: []string{"noSuchInterval"}, by: 2}}
 	if _, err := divide("../../..", unknown); err == nil || !strings.Contains(err.Error(), "noSuchInterval") {
 		t.Errorf("got %v, want an error that names the missing constant", err)
 	}

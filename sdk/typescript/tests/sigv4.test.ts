@@ -1,4 +1,4 @@
-// Run by `make test SUITE=clients`. Every request goes to a local proxy that verifies signatures with the AWS SDK for Go.
+// Run by `make test SUITE=sdk-typescript`. Every request goes to a local proxy that verifies signatures with the AWS SDK for Go.
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
 import { Client, Consumer, type Credentials, Producer, sigV4 } from "spillway-mq";

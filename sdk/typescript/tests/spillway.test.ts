@@ -1,4 +1,4 @@
-// Run by `make test SUITE=clients`, against a server behind a proxy that injects the fault named in the X-Fault header.
+// Run by `make test SUITE=sdk-typescript`, against a server behind a proxy that injects the fault named in the X-Fault header.
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
 import { Client, Consumer, DeadLetter, Producer, read, Retry } from "spillway-mq";

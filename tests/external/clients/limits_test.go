@@ -18,12 +18,15 @@ import (
 )
 
 // TestLimits checks the limits on memory, which cost too much for runScenarios. With exact targets, it also checks the limits on speed of
-// two scenarios.
+// three scenarios.
 func TestLimits(t *testing.T) {
 	targets.ParallelUnlessExact(t)
 	limits := []scenario{{name: "large body", run: largeBody}}
 	if targets.Exact() {
-		limits = append(limits, scenario{name: "fast jobs", run: fastJobs, cli: true}, scenario{name: "blocking handlers", run: blockingHandlers})
+		limits = append(limits,
+			scenario{name: "fast jobs", run: fastJobs, cli: true},
+			scenario{name: "blocking handlers", run: blockingHandlers},
+			scenario{name: "unanswered extension", run: failedExtension(hang()), cli: true})
 	}
 	server := buildServer(t)
 	runWithEach(t, server, allWorkers(t, server), limits, targets.ParallelUnlessExact)

@@ -156,6 +156,14 @@ func operatorFreesKey(action string, withTimeout bool) func(*testing.T, *fixture
 			followers := f.drain(consumer)
 			hung.succeed()
 			f.stopConsumer(consumer)
+			// An expired claim can repeat messages, but cannot change the order in which they first arrive.
+			var first []string
+			for _, m := range followers {
+				if m != hung.message && !slices.Contains(first, m) {
+					first = append(first, m)
+				}
+			}
+			expectEqual(t, "the order of the followers", first, messages[2:])
 			return checkEqual("the followers", followers, messages[2:])
 		})
 	}

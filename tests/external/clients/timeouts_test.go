@@ -25,7 +25,7 @@ const timeoutRounds = 4
 // shorter one than itself.
 //
 // So try returns an error for what an early expiry can cause, and runs again on a new fixture with twice the timeout. For everything else,
-// such as a damaged body, it fails the test at once.
+// such as a damaged body, it fails the test at once. With exact targets, there is only one round.
 func withGrowingTimeout[F interface{ renewed() F }](t *testing.T, f F, timeout time.Duration, try func(F, time.Duration) error) {
 	t.Helper()
 	for round := 1; ; round++ {
@@ -34,8 +34,8 @@ func withGrowingTimeout[F interface{ renewed() F }](t *testing.T, f F, timeout t
 			return
 		}
 		t.Logf("with a timeout of %v: %v", timeout, err)
-		if round == timeoutRounds {
-			t.Fatal("the scenario has failed with every timeout")
+		if round == timeoutRounds || targets.Exact() {
+			t.Fatal("the scenario has failed with the longest timeout")
 		}
 		f = f.renewed()
 		timeout *= 2

@@ -26,7 +26,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-// The leader loses the database for good, which looks like a kill to the others. Package jobs tests how long the move takes.
+// The leader loses the database for good, which looks like a kill to the others. Package background tests how long the move takes.
 func TestLeaderMoves(t *testing.T) {
 	t.Parallel()
 	database := servers.Database(t)
