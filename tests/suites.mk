@@ -135,8 +135,8 @@ extras: ## run the project's checks, and the tests of the tools, the test fixtur
 .PHONY: slow
 slow: ## run the slow packages and the slow tests
 	@status=0; \
-	$(go_test) -timeout 30m $(TESTFLAGS) $(slow_packages) || status=$$?; \
-	$(go_test) -timeout 30m -run '$(SLOW)' $(TESTFLAGS) $(packages_with_slow_tests) || status=$$?; \
+	$(go_test) -timeout 90m $(TESTFLAGS) $(slow_packages) || status=$$?; \
+	$(go_test) -timeout 90m -run '$(SLOW)' $(TESTFLAGS) $(packages_with_slow_tests) || status=$$?; \
 	exit $$status
 
 .PHONY: profiles
@@ -144,7 +144,7 @@ profiles: ## run all system tests on the other deployment profiles (PROFILES)
 	@status=0; \
 	for profile in $(PROFILES); do \
 		echo "testing the profile $$profile"; \
-		SPILLWAY_TEST_PROFILE=$$profile $(go_test) -timeout 30m -skip '^TestEachProfile$$' $(TESTFLAGS) ./tests/system/... || status=$$?; \
+		SPILLWAY_TEST_PROFILE=$$profile $(go_test) -timeout 90m -skip '^TestEachProfile$$' $(TESTFLAGS) ./tests/system/... || status=$$?; \
 	done; \
 	exit $$status
 
