@@ -57,6 +57,7 @@ var elsewhere = map[string]struct{ by, why string }{
 	"README.md: aws cognito-idp":                    {"make test SUITE=aws", account},
 	"README.md: go run ./examples/embedded":         {"make test SUITE=clients", "runs with the other examples"},
 	"README.md: make test SUITE=clients TESTFLAGS=": {"make test SUITE=clients", "needs Node.js and Python"},
+	"README.md: make test SUITE=sdk-python":         {"make test SUITE=sdk-python", "needs Python"},
 
 	"aws-servers.md: aws dynamodb create-table": {"make test SUITE=aws", account},
 	"aws-recovery.md: printf ID":                {"./internal/store/bucketowner", account},

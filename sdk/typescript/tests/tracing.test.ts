@@ -115,17 +115,21 @@ test("with OpenTelemetry, sending and processing are spans of one trace", async 
   };
   await consumer({ handler, default_backoff: false }).run();
 
-  const spans = exporter.getFinishedSpans();
+  // The second attempt can arrive before the response to the release, so that span has no fixed place among the others.
+  const { others = [], releases = [] } = Object.groupBy(exporter.getFinishedSpans(), (span) =>
+    span.name.startsWith("release") ? "releases" : "others",
+  );
+  const spans = [...others, ...releases];
   assert.deepEqual(spans.map((span) => [span.name, span.kind, span.attributes["error.type"]]), [
     [`send ${topic}`, SpanKind.PRODUCER, undefined],
     ["request", SpanKind.INTERNAL, undefined],
     [`send ${topic}`, SpanKind.PRODUCER, "topic_sealed"],
     [`process ${topic}`, SpanKind.CONSUMER, "TypeError"],
-    [`release ${topic}`, SpanKind.CLIENT, undefined],
     [`process ${topic}`, SpanKind.CONSUMER, undefined],
     [`ack ${topic}`, SpanKind.CLIENT, undefined],
+    [`release ${topic}`, SpanKind.CLIENT, undefined],
   ]);
-  const [send, request, , , , process, ack] = spans;
+  const [send, request, , , process, ack] = spans;
   assert.deepEqual([ack.attributes["messaging.operation.type"], ack.attributes["messaging.batch.message_count"]], ["settle", 1]);
   const [requestId, sendId, processId] = [request, send, process].map((span) => span.spanContext().spanId);
   const related = [send.parentSpanContext?.spanId, process.parentSpanContext?.spanId, process.links[0].context.spanId, current];

@@ -5,7 +5,6 @@ package clients
 import (
 	"context"
 	"fmt"
-	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,7 +23,8 @@ var builds struct {
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "spillway-clients-")
 	if err != nil {
-		log.Fatal(err)
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // a leftover folder does not change the result
 	builds.dir = dir

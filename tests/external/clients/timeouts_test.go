@@ -42,8 +42,10 @@ func withGrowingTimeout[F interface{ renewed() F }](t *testing.T, f F, timeout t
 	}
 }
 
+//nolint:unused // withGrowingTimeout calls it through its type parameter
 func (f *fixture) renewed() *fixture { return newFixture(f.t, f.Binary(), f.sdk) }
 
+//nolint:unused // withGrowingTimeout calls it through its type parameter
 func (x *transfer) renewed() *transfer {
 	return newTransfer(x.t, startOnDataFolder(x.t, x.Binary()), x.sdk, x.size, x.mode)
 }
