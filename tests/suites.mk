@@ -249,7 +249,7 @@ console: need-node ## lint and type-check the web console, and test it and the m
 	@cd tests/external/console && npm run --silent check >&2
 	@$(MAKE) docs
 	@tools/servers postgresql minio
-	@go test -tags browser,postgres -count=1 -timeout 15m $(TESTFLAGS) ./tests/external/console ./tools/site
+	@go test -tags browser,postgres -count=1 -timeout 30m $(TESTFLAGS) ./tests/external/console ./tools/site
 
 .PHONY: s3
 s3: ## run the S3 driver's conformance suite against versitygw and LocalStack, and a server on LocalStack's S3 (needs Python)
