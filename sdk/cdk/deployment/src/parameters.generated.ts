@@ -2,7 +2,7 @@
 import * as format from './format';
 import { SpillwaySettings } from './settings.generated';
 
-export const REGIONS_WITHOUT_FUNCTION_URLS: string[] = ["ap-east-2","ap-south-2","ap-southeast-4","ap-southeast-5","ap-southeast-6","ap-southeast-7","ca-west-1","cn-northwest-1","eu-central-2","il-central-1","me-central-1","mx-central-1","us-gov-east-1","us-gov-west-1"];
+export const REGIONS_WITHOUT_FUNCTION_URLS: string[] = ["ap-east-2","ap-south-2","ap-southeast-4","ap-southeast-5","ap-southeast-6","ap-southeast-7","ca-west-1","eu-central-2","il-central-1","me-central-1","mx-central-1","us-gov-east-1","us-gov-west-1"];
 
 /** The environment variable that turns off the check of the region. */
 export const SKIP_REGION_CHECK = 'SPILLWAY_SKIP_REGION_CHECK';
