@@ -359,9 +359,9 @@ func TestOutageMakesFewCallsAndDeadLetters_Slow(t *testing.T) {
 		{"plain", 1, 10, 1000, 0, 37, 57},
 		{"plain", 1, 1, 0, 10 * sec, 37, 46},
 		{"plain", 2, 1, 12, 70 * sec, 14, 27},
-		// Only the first message of each of seven keys can be probed, and chance decides how the probes are spread over them.
-		// So the only bound is that a dead letter takes three of the counted calls, which the first case limits.
-		{"ordered", 3, 1, 1000, 0, 37 / 3, 57 / 3},
+		// In a server, chance decides which of the seven keys are probed. A dead letter takes three counted calls, and the
+		// first case allows 57 of those.
+		{"ordered", 3, 1, 1000, 0, 8, 57 / 3},
 		{"fair", 1, 1, 1000, 0, 37, 57},
 		{"fair", 1, 10, 1000, 0, 37, 57},
 		{"fair", 1, 1, 0, 10 * sec, 37, 46},

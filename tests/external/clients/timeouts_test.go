@@ -24,7 +24,7 @@ const timeoutRounds = 4
 // no CPU makes it expire too early, which looks like a fault of the product. But such a fault shows with any timeout, and a stall only with a
 // shorter one than itself.
 //
-// So try returns an error for what an early expiry can cause, and runs again on a new fixture with twice the timeout. For everything else,
+// So try returns an error for any failure that an early expiry can cause, and is then run again on a new fixture with twice the timeout. For everything else,
 // such as a damaged body, it fails the test at once. With exact targets, there is only one round.
 func withGrowingTimeout[F interface{ renewed() F }](t *testing.T, f F, timeout time.Duration, try func(F, time.Duration) error) {
 	t.Helper()
