@@ -2749,7 +2749,7 @@ components:
       required: [id, state, moved, left, unmatched, skipped, created_at, modified_at]
       properties:
         id: { $ref: "#/components/schemas/Id" }
-        state: { type: string, x-extensible-enum: [running, done, canceled, failed], description: "One of `running`, `done`, `canceled` and `failed`." }
+        state: { type: string, x-extensible-enum: [running, done, cancelled, failed], description: "One of `running`, `done`, `cancelled` and `failed`." }
         subscription: { $ref: "#/components/schemas/Name" }
         to: { $ref: "#/components/schemas/Name" }
         filter: { type: object, additionalProperties: {}, description: "As in the request. The `monitor` right sees its key, reason, pattern, search and header values as `_hidden`." }
@@ -4274,13 +4274,13 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
         state:
           type: string
-          x-extensible-enum: [open, sending, running, finished, canceling, canceled, removing, subscription_deleted]
+          x-extensible-enum: [open, sending, running, finished, cancelling, cancelled, removing, subscription_deleted]
           description: |
             - `open`: it accepts jobs.
             - `sending`: a backfill whose jobs are not all stored yet.
             - `running`: sealed, with unfinished jobs.
             - `finished`: sealed, and all jobs have ended.
-            - `canceling`, `canceled`: a cancelled backfill, before and after its end is announced.
+            - `cancelling`, `cancelled`: a cancelled backfill, before and after its end is announced.
             - `removing`: a removal was interrupted.
             - `subscription_deleted`: it is no longer known which jobs have finished.
         paused: { type: boolean, description: The subscription or its topic is paused. }

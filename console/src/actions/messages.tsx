@@ -137,7 +137,7 @@ export function EditDelayed({ topic, id, message }: DelayedProps) {
 export function CancelDelayed({ topic, id, message }: DelayedProps) {
   async function perform() {
     await api.cancelDelayed(topic, id);
-    notify("Canceled the delayed message.");
+    notify("Cancelled the delayed message.");
     navigate(withQuery({ id: undefined }), true);
   }
 

@@ -174,7 +174,7 @@ function CancelRedrive({ topic, redrive }: { topic: string; redrive: Redrive }) 
 const states: Record<Redrive["state"], [string, Tone]> = {
   running: ["Running", "info"],
   done: ["Done", "ok"],
-  canceled: ["Stopped", "neutral"],
+  cancelled: ["Stopped", "neutral"],
   failed: ["Failed", "error"],
 };
 

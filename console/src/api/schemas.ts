@@ -201,7 +201,7 @@ export type RedriveSelection = {
 
 export type Redrive = {
     id: string;
-    state: "running" | "done" | "canceled" | "failed";
+    state: "running" | "done" | "cancelled" | "failed";
     subscription?: string;
     to?: string;
     filter?: RedriveSelection;
@@ -694,7 +694,7 @@ export type JobQueueStatus = {
     backfill?: boolean;
     retry_of?: string;
     created_at: string;
-    state: "open" | "sending" | "running" | "finished" | "canceling" | "canceled" | "removing" | "subscription_deleted";
+    state: "open" | "sending" | "running" | "finished" | "cancelling" | "cancelled" | "removing" | "subscription_deleted";
     paused?: boolean;
     ended_at?: string;
     round?: number;

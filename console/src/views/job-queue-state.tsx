@@ -14,8 +14,8 @@ const states: Record<string, [label: string, tone: Tone, meaning?: string]> = {
   sending: ["Sending", "info", "The jobs are not all sent. If the command that sends them has stopped, run it again."],
   running: ["Running", "info"],
   finished: ["Finished", "ok"],
-  canceling: ["Canceling", "warning", "The backfill is being canceled."],
-  canceled: ["Canceled", "neutral", "The backfill was canceled. Its remaining jobs did not run, and count as removed."],
+  cancelling: ["Cancelling", "warning", "The backfill is being cancelled."],
+  cancelled: ["Cancelled", "neutral", "The backfill was cancelled. Its remaining jobs did not run, and count as removed."],
   removing: ["Removing", "warning", "The backfill is being removed."],
   subscription_deleted: ["Subscription deleted", "error", "It is no longer known which jobs have finished."],
 };
@@ -132,7 +132,7 @@ function Course({ queue }: { queue: JobQueue }) {
 /** Replaces the redrive, because a backfill accepts no further jobs. */
 export function RetryAdvice({ queue, hasTrigger }: { queue: JobQueue; hasTrigger: boolean }) {
   const source = queue.retries?.find((retry) => retry.name === queue.failures?.source_topic) ?? queue;
-  const hasEnded = source.state === "finished" || source.state === "canceled";
+  const hasEnded = source.state === "finished" || source.state === "cancelled";
   return (
     <Callout tone="info">
       {source !== queue && <p>These are the failures of the retry {source.name}.</p>}

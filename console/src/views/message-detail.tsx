@@ -46,7 +46,7 @@ function Detail({ topic, id, actions, deadLetters }: Props & { id: string }) {
     return (
       <Panel label="Message" id={id} arrived>
         <Empty icon="clock" title="No longer delayed">
-          <p>The message has become visible, or it was canceled or has expired.</p>
+          <p>The message has become visible, or it was cancelled or has expired.</p>
         </Empty>
       </Panel>
     );

@@ -131,7 +131,7 @@ export function DelayedMessages({ topic }: { topic: string }) {
   const pages = useMessagePages([topic], (cursor) => api.listDelayed(topic, cursor), { every: interval.slow });
   const empty = (
     <Empty icon="clock" title="No delayed messages">
-      <p>A message that is sent with a delay stays here until it becomes visible. Until then it can be edited or canceled.</p>
+      <p>A message that is sent with a delay stays here until it becomes visible. Until then it can be edited or cancelled.</p>
     </Empty>
   );
   return (

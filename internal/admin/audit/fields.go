@@ -65,8 +65,8 @@ func resourceOf(r meta.Record) resource {
 	case *record.Redrive:
 		return resource{"redrive", r.ID, struct {
 			record.RedriveConfig
-			State record.RedriveState `json:"state"`
-		}{r.RedriveConfig, r.State}}
+			State string `json:"state"`
+		}{r.RedriveConfig, r.State.String()}}
 	}
 	return resource{}
 }

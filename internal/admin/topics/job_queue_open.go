@@ -131,15 +131,15 @@ func (q JobQueue) Export(name string, visible record.Scope) wire.JobQueue {
 
 // State returns wire.JobQueueStatus.State, given whether the end was announced.
 func (q JobQueue) State(hasEnded bool) string {
-	switch canceled := q.hasAttribute(catalog.BackfillCanceled); {
+	switch canceled := q.hasAttribute(catalog.BackfillCancelled); {
 	case q.hasAttribute(catalog.BackfillRemoving):
 		return wire.JobQueueRemoving
 	case q.Workers == nil && !q.isUnstartedBackfill():
 		return wire.JobQueueSubscriptionDeleted
 	case canceled && hasEnded:
-		return wire.JobQueueCanceled
+		return wire.JobQueueCancelled
 	case canceled:
-		return wire.JobQueueCanceling
+		return wire.JobQueueCancelling
 	case hasEnded:
 		return wire.JobQueueFinished
 	case q.Topic.State == record.TopicSealed:

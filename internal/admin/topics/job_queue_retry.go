@@ -31,7 +31,7 @@ func (s *Service) RetryOf(ctx context.Context, q JobQueue) (*JobQueue, error) {
 // HasTakenOver reports whether a retry has all failures of its source as jobs, and has given up none of them. The source's dead
 // letters are then no longer the latest outcomes.
 func (q JobQueue) HasTakenOver() bool {
-	if q.Workers == nil || q.Topic.State != record.TopicSealed || q.hasAttribute(catalog.BackfillCanceled) {
+	if q.Workers == nil || q.Topic.State != record.TopicSealed || q.hasAttribute(catalog.BackfillCancelled) {
 		return false
 	}
 	totals := q.Workers.Round.Totals

@@ -24,9 +24,9 @@ const (
 	// attrOlderOwner is the ID of the jobs' topic, in the other topics of a backfill from before job queues.
 	attrOlderOwner = "backfill-topic-id"
 
-	// A client sets BackfillCanceled and BackfillRemoving before the first step of those operations. BackfillRetriedAs names the
+	// A client sets BackfillCancelled and BackfillRemoving before the first step of those operations. BackfillRetriedAs names the
 	// latest backfill that was meant to retry the failures.
-	BackfillCanceled  = "backfill-canceled"
+	BackfillCancelled = "backfill-canceled"
 	BackfillRemoving  = "backfill-removing"
 	BackfillRetriedAs = "backfill-retried-as"
 )

@@ -251,7 +251,7 @@ func (q *query) describe(msg backlog.PendingMessage) Outcome {
 	case backlog.MessageFinished:
 		out.State, out.Detail = wire.JobFinished, detailNoResult
 		switch {
-		case q.topic.Topic.Config.Attributes[catalog.BackfillCanceled] != "":
+		case q.topic.Topic.Config.Attributes[catalog.BackfillCancelled] != "":
 			out.Detail = detailBackfillCancel
 		case q.sub.JobQueue:
 			out.Detail = detailNoRecord

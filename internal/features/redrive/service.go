@@ -321,7 +321,7 @@ func (s *Service) Cancel(ctx context.Context, topic, id string) (*record.Redrive
 			return old, nil, nil
 		}
 		ended := *old
-		ended.State = record.RedriveCanceled
+		ended.State = record.RedriveCancelled
 		return &ended, []meta.Op{s.markEnded(&ended)}, nil
 	})
 	if err == nil && canceled {
@@ -342,5 +342,5 @@ func (s *Service) logEnd(ctx context.Context, r *record.Redrive) {
 	if r.Discard {
 		action = "discarded"
 	}
-	s.Logger.InfoContext(ctx, "redrive ended", "topic", r.Name, "id", r.ID, "state", r.State, action, r.Moved, "skipped", r.Skipped)
+	s.Logger.InfoContext(ctx, "redrive ended", "topic", r.Name, "id", r.ID, "state", r.State.String(), action, r.Moved, "skipped", r.Skipped)
 }

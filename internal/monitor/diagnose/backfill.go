@@ -67,7 +67,7 @@ func (d diagnosis) backfillInterrupted() *wire.Problem {
 			d.jobQueue.Jobs-p.Messages, count(d.jobQueue.Jobs, "job"), FormatDuration(idle))
 		p.Action = "If the command that started the backfill has stopped, run it again with the same input; no job is sent twice. Or cancel the backfill."
 		p.Command = commandLine("backfill status", []string{d.topic})
-	case state == wire.JobQueueCanceling && (d.Ready > 0 || d.Topic.State != record.TopicSealed):
+	case state == wire.JobQueueCancelling && (d.Ready > 0 || d.Topic.State != record.TopicSealed):
 		p.Cause, p.Action = "The cancellation of the backfill was interrupted.", "Repeat it."
 		p.Command = commandLine("backfill cancel", []string{d.topic})
 	case state == wire.JobQueueRemoving:

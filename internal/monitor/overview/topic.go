@@ -142,7 +142,7 @@ func (t *Topic) needsAttention() bool {
 
 // awaitsCommand reports whether a backfill depends on a command, whose interruption no write would show.
 func (s *Subscription) awaitsCommand() bool {
-	return s.jobQueue != nil && slices.Contains([]string{wire.JobQueueSending, wire.JobQueueCanceling, wire.JobQueueRemoving}, s.jobQueue.State)
+	return s.jobQueue != nil && slices.Contains([]string{wire.JobQueueSending, wire.JobQueueCancelling, wire.JobQueueRemoving}, s.jobQueue.State)
 }
 
 // dependsOn returns the dependencies of all subscriptions. It may repeat some.

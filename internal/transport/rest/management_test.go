@@ -215,7 +215,7 @@ func TestRedriveRequests(t *testing.T) {
 		{"POST", "", `{"filter":{"cause":"x"}}`, 400, `cause`},
 		{"POST", "", "", 201, `"moved":0,"left":2`},
 		{"POST", "", `{"to":null}`, 200, `"running"`},
-		{"DELETE", "/ID", "", 200, `"canceled"`},
+		{"DELETE", "/ID", "", 200, `"cancelled"`},
 		{"POST", "", "{" + all + "}", 201, all},
 		{"GET", "/ID", "", 200, all},
 		{"GET", "?limit=1", "", 200, `"next_cursor"`},

@@ -137,7 +137,7 @@ func redriveOf(c *requestContext, r *record.Redrive) wire.Redrive {
 	}
 	f.Key, f.KeyBase64 = textOrBase64(r.Filter.Key)
 	out := wire.Redrive{
-		ID: r.ID, State: string(r.State),
+		ID: r.ID, State: r.State.String(),
 		RedriveRequest: wire.RedriveRequest{Subscription: r.Subscription, To: r.To, Filter: f, Rate: r.Rate, Discard: r.Discard},
 		Moved:          r.Moved, Left: r.Remaining(), Unmatched: r.Unmatched, Skipped: r.Skipped, SkippedIDs: r.SkippedIDs, Reason: r.Reason,
 		CreatedAt: wire.Time(r.Created), ModifiedAt: wire.Time(r.Modified),

@@ -118,7 +118,7 @@ func TestRetryTakesOverTheFailuresOfABackfill(t *testing.T) {
 		want("while it runs", wire.JobFailures{Jobs: 1, Topic: "videos.retry.dead", SourceTopic: "videos.retry"}, []wire.BackfillRetry{running}, 0)
 
 		a.ok(t, nil, "PATCH", retry, `{"attributes":{"backfill-canceled":"true"}}`)
-		running.State = wire.JobQueueCanceling
+		running.State = wire.JobQueueCancelling
 		want("after it is cancelled", own, []wire.BackfillRetry{running}, 2)
 	})
 }

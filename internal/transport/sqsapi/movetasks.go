@@ -156,7 +156,7 @@ func (c *request) renderTask(r *record.Redrive) {
 	case r.State == record.RedriveRunning:
 		status = "RUNNING"
 		c.out.text("TaskHandle", taskHandle{r.ID, source}.text())
-	case r.State == record.RedriveCanceled:
+	case r.State == record.RedriveCancelled:
 		status = "CANCELLED"
 	case r.Cause != "": // even if only some messages had no destination
 		status = "FAILED"

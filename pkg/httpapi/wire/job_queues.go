@@ -122,9 +122,9 @@ const (
 	// JobQueueRunning means that the topic is sealed, and has unfinished jobs.
 	JobQueueRunning  = "running"
 	JobQueueFinished = "finished"
-	// JobQueueCanceling is followed by JobQueueCanceled when the end is announced.
-	JobQueueCanceling = "canceling"
-	JobQueueCanceled  = "canceled"
+	// JobQueueCancelling is followed by JobQueueCancelled when the end is announced.
+	JobQueueCancelling = "cancelling"
+	JobQueueCancelled  = "cancelled"
 	// JobQueueRemoving means that a removal was interrupted.
 	JobQueueRemoving = "removing"
 	// JobQueueSubscriptionDeleted means that it is no longer known which jobs have finished.

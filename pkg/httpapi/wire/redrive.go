@@ -48,10 +48,10 @@ const MaxRedriveIDs = 100
 
 // The states of a redrive. All but the first are final.
 const (
-	RedriveRunning  = "running"
-	RedriveDone     = "done"
-	RedriveCanceled = "canceled"
-	RedriveFailed   = "failed"
+	RedriveRunning   = "running"
+	RedriveDone      = "done"
+	RedriveCancelled = "cancelled"
+	RedriveFailed    = "failed"
 )
 
 // Redrive is the progress of a redrive.

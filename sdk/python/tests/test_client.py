@@ -60,7 +60,7 @@ class Requests:
         await self.admin.create_topic(f"{self.topic}.to")
         redrive = await self.admin.start_redrive(self.topic, to=f"{self.topic}.to", rate=1)
         self.assert_typed(await self.admin.get_redrive(self.topic, redrive["id"]), types.Redrive)
-        self.assertIn((await self.admin.cancel_redrive(self.topic, redrive["id"]))["state"], ["canceled", "done"])
+        self.assertIn((await self.admin.cancel_redrive(self.topic, redrive["id"]))["state"], ["cancelled", "done"])
         self.assertEqual([entry["id"] for entry in await self.admin.list_redrives(self.topic)], [redrive["id"]])
 
     async def test_listing_follows_cursors(self) -> None:

@@ -227,7 +227,7 @@ const actions = {
     before: (page) => page.getByRole("progressbar", { name: "Progress of the redrive" }).waitFor(),
     press: "Stop",
     read: get("topics/dead/redrive", ({ redrives }) => redrives[0].state),
-    want: "canceled",
+    want: "cancelled",
   },
   "send a message": {
     path: "topics/orders",

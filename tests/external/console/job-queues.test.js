@@ -131,7 +131,7 @@ test("backfill: one that is not fully sent does not look complete", async (t, op
   await screenshot(page, "backfill sending");
 });
 
-test("backfill: a canceled one does not look like a success", async (t, open) => {
+test("backfill: a cancelled one does not look like a success", async (t, open) => {
   const { server, page } = await start(t, open, "thumbs");
   await server.shell("seq 200 | spillway backfill run thumbs - --no-wait");
   await server.fail("thumbs", 1, { dead_letter: true, reason: "too small" });
@@ -141,12 +141,12 @@ test("backfill: a canceled one does not look like a success", async (t, open) =>
   assert(!(await offers(page, /^Redrive|Send a copy/)));
 
   await server.shell("spillway backfill cancel thumbs --yes");
-  await shows(header(page), "Canceled");
+  await shows(header(page), "Cancelled");
   await link(page, "Status").click();
-  await shows(region(page, "Progress"), "1 of 200 jobs done. The backfill was canceled.");
+  await shows(region(page, "Progress"), "1 of 200 jobs done. The backfill was cancelled.");
   await shows(page, "and 199 removed");
-  await screenshot(page, "backfill canceled");
-  await visit(page, "?search=thumbs", "Canceled");
+  await screenshot(page, "backfill cancelled");
+  await visit(page, "?search=thumbs", "Cancelled");
 });
 
 test("backfill: after the offered retry, only the failures that remain are listed", async (t, open) => {

@@ -92,7 +92,7 @@ func TestBackfillWithoutWaitReportsCancellationWhileSending(t *testing.T) {
 		Args:  []string{"backfill", "run", "jobs", "-", "--no-wait", "--endpoint", server.URL},
 		Stdin: strings.NewReader("a\nb\n"), Stdout: &out, Stderr: &errs, LookupEnv: func(string) (string, bool) { return "", false },
 	})
-	const want = "backfill jobs was canceled: 2 jobs, 0 succeeded, 0 failed, 2 not sent\n"
+	const want = "backfill jobs was cancelled: 2 jobs, 0 succeeded, 0 failed, 2 not sent\n"
 	if code != int(exit.Partial) || out.String() != want {
 		t.Errorf("got exit code %d, %q and %q, want %d and %q", code, out.String(), errs.String(), exit.Partial, want)
 	}

@@ -87,11 +87,19 @@ type RedriveState string
 
 // The states of a redrive. All but the first are final.
 const (
-	RedriveRunning  RedriveState = "running"
-	RedriveDone     RedriveState = "done"
-	RedriveCanceled RedriveState = "canceled"
-	RedriveFailed   RedriveState = "failed"
+	RedriveRunning   RedriveState = "running"
+	RedriveDone      RedriveState = "done"
+	RedriveCancelled RedriveState = "canceled"
+	RedriveFailed    RedriveState = "failed"
 )
+
+// String returns the state as users see it. The stored spelling of RedriveCancelled differs from the API's.
+func (s RedriveState) String() string {
+	if s == RedriveCancelled {
+		return "cancelled"
+	}
+	return string(s)
+}
 
 // RedriveTTL is how long a redrive's record is kept after it has ended.
 const RedriveTTL = 14 * 24 * time.Hour

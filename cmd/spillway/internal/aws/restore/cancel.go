@@ -17,7 +17,7 @@ func (r *Restorer) Cancel(ctx context.Context, o Options) (*Result, error) {
 	}
 	j.Stack = s.name
 	switch {
-	case j.State == StateCanceled && s.table == j.OldTable: // a command that was still running may have suspended deletions again
+	case j.State == StateCancelled && s.table == j.OldTable: // a command that was still running may have suspended deletions again
 	case !j.isPending(s):
 		return nil, conflict(s.name, "it has no unfinished restore")
 	case s.table == j.NewTable:
@@ -38,7 +38,7 @@ func (r *Restorer) Cancel(ctx context.Context, o Options) (*Result, error) {
 	if err := r.gateOf(stores).TakeOver(ctx); err != nil {
 		return nil, err
 	}
-	j.Result = Result{State: StateCanceled, Stack: j.Stack, Bucket: j.Bucket, Time: j.Time, OldTable: j.OldTable, NewTable: j.NewTable}
+	j.Result = Result{State: StateCancelled, Stack: j.Stack, Bucket: j.Bucket, Time: j.Time, OldTable: j.OldTable, NewTable: j.NewTable}
 	j.Snapshot = nil
 	if !j.Time.IsZero() {
 		j.Commands.DeleteUnusedTable = r.deleteTableCommand(j.NewTable)

@@ -122,7 +122,7 @@ func TestCancelResumesAfterAnyCall_Slow(t *testing.T) {
 				o := confirmed(restore.Options{})
 				calls := in.interrupted(n, anyCall, f, func(ctx context.Context, r *restore.Restorer) { _, _ = r.Cancel(ctx, o) })
 				result, err := in.restorer(nil).Cancel(t.Context(), o)
-				if err != nil || result.State != restore.StateCanceled {
+				if err != nil || result.State != restore.StateCancelled {
 					t.Errorf("got %+v and %v", result, err)
 				}
 				in.wantGate(oldTable, bucketowner.StateOpen)

@@ -20,9 +20,12 @@ import (
 // object is read consistently and written conditionally. Servers never list its prefix.
 const journalKey = "restores/latest.json"
 
+// storedCancelled is how the journal spells StateCancelled.
+const storedCancelled State = "canceled"
+
 // journal is the state of a restore. It has names, IDs and offsets, and no message.
 type journal struct {
-	// Result is the report so far. Its State is StateUnfinished until the restore has finished or is canceled.
+	// Result is the report so far. Its State is StateUnfinished until the restore has finished or is cancelled.
 	Result
 	Started time.Time `json:"started"`
 	// Prepared is when the new table was ready for the switch, and Snapshot is what it held then. It has deleted nothing earlier.
@@ -48,6 +51,9 @@ func (r *Restorer) readJournal(ctx context.Context, bucket string) (*journal, er
 			Message: "it is not the record of a restore; delete it if no restore is running",
 		}
 	}
+	if j.State == storedCancelled {
+		j.State = StateCancelled
+	}
 	return j, nil
 }
 
@@ -65,7 +71,11 @@ func (r *Restorer) getJournal(ctx context.Context, bucket string) (data []byte, 
 
 // saveJournal stores j unless another command has changed the journal.
 func (r *Restorer) saveJournal(ctx context.Context, s *stack, j *journal) error {
-	data, err := json.Marshal(j)
+	encoded := *j
+	if j.State == StateCancelled {
+		encoded.State = storedCancelled
+	}
+	data, err := json.Marshal(&encoded)
 	if err != nil {
 		return err
 	}
@@ -94,6 +104,6 @@ func (r *Restorer) saveJournal(ctx context.Context, s *stack, j *journal) error 
 	return nil
 }
 
-var errSuperseded = errors.New("another command has started, resumed or canceled a restore of the stack")
+var errSuperseded = errors.New("another command has started, resumed or cancelled a restore of the stack")
 
 func journalURL(bucket string) string { return "s3://" + bucket + "/" + journalKey }

@@ -191,7 +191,7 @@ func TestCancel(t *testing.T) {
 	for range 2 {
 		result, err := in.restorer(nil).Cancel(t.Context(), confirmed(restore.Options{}))
 		must(t, err)
-		if result.State != restore.StateCanceled || !strings.HasSuffix(result.Commands.DeleteUnusedTable, in.newTable()) {
+		if result.State != restore.StateCancelled || !strings.HasSuffix(result.Commands.DeleteUnusedTable, in.newTable()) {
 			t.Errorf("got %+v, want the command that deletes the new table", result)
 		}
 		in.wantGate(oldTable, bucketowner.StateOpen)

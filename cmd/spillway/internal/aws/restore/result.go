@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 )
 
-// State says how far a restore has come. The values are stored.
+// State says how far a restore has come. The values are stored, except StateCancelled; see storedCancelled.
 type State string
 
 // The states of a restore.
@@ -16,7 +16,7 @@ const (
 	StatePlanned    State = "planned"
 	StateUnfinished State = "unfinished"
 	StateFinished   State = "finished"
-	StateCanceled   State = "canceled"
+	StateCancelled  State = "cancelled"
 )
 
 // Result describes a restore. It is the JSON output of the command.
@@ -63,7 +63,7 @@ type Commands struct {
 	// Cancel is set while the stack uses the old table.
 	Cancel string `json:"cancel,omitempty"`
 	GoBack string `json:"go_back,omitempty"`
-	// DeleteUnusedTable deletes the old table of a finished restore, or the new table of a canceled one.
+	// DeleteUnusedTable deletes the old table of a finished restore, or the new table of a cancelled one.
 	DeleteUnusedTable string `json:"delete_unused_table,omitempty"`
 }
 

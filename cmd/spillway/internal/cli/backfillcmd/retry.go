@@ -78,7 +78,7 @@ func (p *plan) retry(ctx context.Context, source *session, name string) error {
 			" has " + units.Group(jobs.Len()) + " of its jobs")
 	}
 	if others := status.Skipped(); others > 0 {
-		env.Notify("a retry does not include the %s without an outcome, such as canceled ones", render.Plural(others, "job"))
+		env.Notify("a retry does not include the %s without an outcome, such as cancelled ones", render.Plural(others, "job"))
 	}
 	if jobs.Len() == 0 {
 		return conn.PrintLine(status, "backfill %s has no failed jobs to retry", source.Name)

@@ -137,8 +137,8 @@ func (p *plan) run(ctx context.Context, s *session, jobs *backfill.Jobs, resumed
 			s.env.Notify("backfill %s has already ended; to run its jobs again, choose another name", s.Name)
 		}
 		return s.reportEnd(ctx, status)
-	case status.State == wire.JobQueueCanceling:
-		s.env.Notify("backfill %s was canceled", s.Name)
+	case status.State == wire.JobQueueCancelling:
+		s.env.Notify("backfill %s was cancelled", s.Name)
 		if err := s.request(ctx, s.Cancel); err != nil {
 			return err
 		}
@@ -165,7 +165,7 @@ func (p *plan) run(ctx context.Context, s *session, jobs *backfill.Jobs, resumed
 	if status, err = s.readStatus(ctx); err != nil {
 		return err
 	}
-	if status.State == wire.JobQueueCanceling || status.State == wire.JobQueueCanceled { // its seal has ended the sending
+	if status.State == wire.JobQueueCancelling || status.State == wire.JobQueueCancelled { // its seal has ended the sending
 		return s.waitAndReport(ctx, &p.ProgressFlags, status)
 	}
 	return s.conn.PrintLine(status, "sent %s; to wait for the end: spillway backfill status --wait %s",

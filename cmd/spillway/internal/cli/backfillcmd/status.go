@@ -31,7 +31,7 @@ func statusCommand(env *app.Env) *cobra.Command {
 			switch status.State {
 			case wire.JobQueueSending:
 				env.Notify("the jobs are not all sent; if the command that sends them has stopped, run it again")
-			case wire.JobQueueCanceling:
+			case wire.JobQueueCancelling:
 				env.Notify("if the cancellation was interrupted, repeat it: %s", commandOn("cancel", s.Name))
 			case wire.JobQueueRemoving:
 				env.Notify("if the removal was interrupted, repeat it: %s", commandOn("remove", s.Name))
@@ -201,8 +201,8 @@ func (r endReport) text() string {
 // summary returns the totals of a backfill that has ended, in one line.
 func summary(s *backfill.Status) string {
 	verb := "finished"
-	if s.State == wire.JobQueueCanceled {
-		verb = "was canceled"
+	if s.State == wire.JobQueueCancelled {
+		verb = "was cancelled"
 	}
 	text := fmt.Sprintf("backfill %s %s: %s, %s succeeded, %s failed",
 		s.Name, verb, render.Plural(s.Jobs, "job"), units.Group(s.Succeeded), units.Group(s.DeadLettered))

@@ -143,7 +143,7 @@ func runRedrive(ctx context.Context, env *app.Env, topic string, f *redriveFlags
 	case r.MatchedNothing():
 		return nothingMatches(topic, &r.Filter)
 	case r.State != wire.RedriveDone || r.Skipped > 0:
-		return fmt.Errorf("not all messages were %s: %s", redriveVerb(r), cmp.Or(r.Reason, "the "+redriveNoun(r)+" was canceled"))
+		return fmt.Errorf("not all messages were %s: %s", redriveVerb(r), cmp.Or(r.Reason, "the "+redriveNoun(r)+" was cancelled"))
 	}
 	return nil
 }

@@ -18,8 +18,8 @@ func describeStackRestore(r *restore.Result) string {
 	case len(r.Steps) > 0:
 		b.WriteString("nothing was changed; without --dry-run, this would:\n  - " + strings.Join(r.Steps, "\n  - ") + "\n")
 		writeCommand(&b, "to restore exactly this state", r.Commands.Resume)
-	case r.State == restore.StateCanceled:
-		fmt.Fprintf(&b, "canceled the restore; stack %s uses table %s, which deletes objects again\n", r.Stack, r.OldTable)
+	case r.State == restore.StateCancelled:
+		fmt.Fprintf(&b, "cancelled the restore; stack %s uses table %s, which deletes objects again\n", r.Stack, r.OldTable)
 		writeCommand(&b, "to delete table "+r.NewTable+", if it was created", r.Commands.DeleteUnusedTable)
 	case r.State == restore.StateUnfinished:
 		writeUnfinished(&b, r)

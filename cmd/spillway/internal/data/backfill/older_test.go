@@ -53,7 +53,7 @@ func TestCancelAnnouncesTheEndOfAnOlderIncompleteSetup(t *testing.T) {
 	f := newFixture(t)
 	f.storeOlder("jobs", f.jobs(numberedJobs(5)...), 1)
 	f.must(f.open("jobs").Cancel(t.Context()))
-	if got := f.waitForEnd("jobs"); got.State != wire.JobQueueCanceled || got.NotSent != 5 {
+	if got := f.waitForEnd("jobs"); got.State != wire.JobQueueCancelled || got.NotSent != 5 {
 		t.Errorf("got %+v, want a canceled backfill with 5 jobs not sent", got)
 	}
 	f.wantAnnouncements("jobs", 1)

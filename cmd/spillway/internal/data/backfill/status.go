@@ -35,11 +35,11 @@ func (b *Backfill) Status(ctx context.Context) (*Status, error) {
 	return &Status{*s}, nil
 }
 
-// CheckAnnouncement returns an error if the completion topic keeps a canceled backfill from ending.
+// CheckAnnouncement returns an error if the completion topic keeps a cancelled backfill from ending.
 func (s *Status) CheckAnnouncement() error {
 	for i := range s.Problems {
-		if p := &s.Problems[i]; s.State == wire.JobQueueCanceling && p.Code == wire.ProblemCompletionTopicUnusable {
-			return conflictf("backfill %s was canceled, but cannot announce its end in topic %s. %s %s", s.Name, s.CompletionTopic, p.Cause, p.Action)
+		if p := &s.Problems[i]; s.State == wire.JobQueueCancelling && p.Code == wire.ProblemCompletionTopicUnusable {
+			return conflictf("backfill %s was cancelled, but cannot announce its end in topic %s. %s %s", s.Name, s.CompletionTopic, p.Cause, p.Action)
 		}
 	}
 	return nil

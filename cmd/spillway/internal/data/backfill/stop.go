@@ -20,7 +20,7 @@ func (b *Backfill) Cancel(ctx context.Context) error {
 	if err := current.Configure(ctx, Options{}); err != nil {
 		return err
 	}
-	if err := current.announce(ctx, catalog.BackfillCanceled); err != nil {
+	if err := current.announce(ctx, catalog.BackfillCancelled); err != nil {
 		return err
 	}
 	// The seal stops every sender, so no job arrives after the purge, and the purge is safe to repeat.

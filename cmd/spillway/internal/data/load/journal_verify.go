@@ -15,7 +15,7 @@ import (
 const (
 	reasonTruncated = "the topic was purged or truncated"
 	reasonRestored  = "the topic seems to be restored from an earlier backup"
-	reasonDelayed   = "its delayed messages were purged or canceled, or the topic was restored from an earlier backup"
+	reasonDelayed   = "its delayed messages were purged or cancelled, or the topic was restored from an earlier backup"
 )
 
 // Verify returns a KindExists error if a purge, truncation or restore has removed messages that earlier runs stored.
