@@ -7,11 +7,15 @@ const launchLocalStack = `
 import asyncio
 
 from localstack.runtime.main import main
+from localstack.services.s3.storage.ephemeral import EphemeralS3ObjectStore
 from localstack.utils.aws import aws_stack
 
 # No setting turns off its lookup of s3.localhost.localstack.cloud, so say that the lookup has failed.
 assert aws_stack.CACHE_S3_HOSTNAME_DNS_STATUS is None
 aws_stack.CACHE_S3_HOSTNAME_DNS_STATUS = False
+
+# A delete closes the object's file under its readers, whose responses then never end. S3 completes them. The object is gone all the same.
+EphemeralS3ObjectStore.remove = lambda *_args, **_kwargs: None
 
 asyncio.set_event_loop(asyncio.new_event_loop())  # it expects one, which Python no longer creates on demand
 main()
