@@ -232,7 +232,11 @@ func (c *claimMover) move(ctx context.Context, found []*record.Cursor) error {
 func (c *claimMover) plan(ctx context.Context, old []*record.Cursor) (ops []meta.Op, _ error) {
 	began := c.from.Seek.Began
 	first, version, err := meta.Fetch[*record.Cursor](ctx, c.s.meta, record.CursorKey(c.to.ID, c.segment))
-	if queue.Is(err, queue.KindNotFound) {
+	unchanged := meta.AtOrAbsent(version)
+	if queue.Is(err, queue.KindCorrupt) { // a seek that could not finish would stop the subscription
+		unchanged = meta.Any()
+	}
+	if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) {
 		first, err = &record.Cursor{Subscription: c.to.ID, Segment: c.segment}, nil
 	}
 	if err != nil {
@@ -255,10 +259,10 @@ func (c *claimMover) plan(ctx context.Context, old []*record.Cursor) (ops []meta
 	if err != nil {
 		return nil, err
 	}
-	if first.Next == 0 || first.EstimatedSize() > maxKeptRecordBytes { // a seek that could not finish would stop the subscription
+	if first.Next == 0 || first.EstimatedSize() > maxKeptRecordBytes { // as above
 		return ops, nil
 	}
-	ops = append(ops, meta.Put{Record: first, If: meta.AtOrAbsent(version), Version: meta.NewVersion(c.s.ids)})
+	ops = append(ops, meta.Put{Record: first, If: unchanged, Version: meta.NewVersion(c.s.ids)})
 	for _, leaf := range leaves {
 		due := record.NewLeafDue(leaf, leaf.Due(c.to))
 		ops = append(ops, meta.Put{Record: leaf, Version: meta.NewVersion(c.s.ids)}, meta.Put{Record: due, Version: meta.NewVersion(c.s.ids)})

@@ -60,7 +60,7 @@ func lastProgressVersion(claim queue.ClaimID) meta.Version {
 func (s *Service) storeProgress(
 	ctx context.Context, topic, subscription string, receipts []queue.Receipt, progress Progress, isLast bool, verify func() ([]error, error),
 ) ([]error, error) {
-	if _, _, err := s.openJobQueue(ctx, topic, subscription); err != nil {
+	if err := s.awaitSeek(ctx, topic, subscription); err != nil {
 		return nil, err
 	}
 	errs, err := verify()
@@ -92,6 +92,15 @@ func (s *Service) storeProgress(
 	return errs, nil
 }
 
+// awaitSeek finishes a job queue's pending seek. That copies the progress of the running jobs once, and would miss a later report.
+func (s *Service) awaitSeek(ctx context.Context, topic, subscription string) error {
+	m, sub, err := s.openJobQueue(ctx, topic, subscription)
+	if err == nil && sub.Seek != nil {
+		_, err = s.Repairer.FinishSeek(ctx, m, sub)
+	}
+	return err
+}
+
 // writeProgress returns the errors that a worker should know of.
 func (s *Service) writeProgress(ctx context.Context, puts []meta.Op) []error {
 	_, errs := s.Cursors.WriteAll(ctx, puts)
@@ -115,6 +124,7 @@ func (s *Service) StoreLastProgress(ctx context.Context, topic, subscription str
 	if len(progress) == 0 {
 		return
 	}
+	_ = s.awaitSeek(ctx, topic, subscription) // that takes longer than the timeout
 	ctx, cancel := context.WithTimeout(ctx, lastProgressTimeout)
 	defer cancel()
 	receipts := slices.SortedFunc(maps.Keys(progress), func(a, b queue.Receipt) int { // the simulator needs the same calls in each run

@@ -7,6 +7,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
@@ -64,6 +66,42 @@ func TestCancelWaitsForASeekThatHasTheClaim(t *testing.T) {
 		f.want("the errors", []any{seekErr != nil, queue.Retryable(cancelErr), f.workers().Seek != nil}, "[true true true]")
 		f.want("the extension, which finishes the seek", f.extend(receipt), "ok")
 		f.cancelRunning(id)
+	})
+}
+
+// interruptSeek leaves a seek that has moved the live claims.
+func (f *fixture) interruptSeek() {
+	f.t.Helper()
+	crash := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put cursor", Nth: 1, Fault: fault.CrashAfter})
+	_, err := f.faulty(crash).Topics.Seek(f.t.Context(), f.name, workers, topics.Start{})
+	f.Restart()
+	f.want("the seek has failed, and is pending", []bool{err != nil, f.workers().Seek != nil}, "[true true]")
+}
+
+func TestLastProgressOutlastsTheWaitForASeek(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		id := f.submit(1, "")[0]
+		receipt := f.claim(1)[0].Receipt
+		f.interruptSeek()
+		f.Consume.StoreLastProgress(f.t.Context(), f.name, workers, consume.Progress{receipt: []byte("7")})
+		f.want("the release", f.release(consume.ReleaseOptions{HasDelay: true}, receipt), "ok")
+		f.want("the checkpoint of the next attempt", progressOf(f.wantClaim(id)), "[7]")
+	})
+}
+
+func TestSeekReplacesItsDamagedCursor(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		id := f.submit(1, "")[0]
+		receipt := f.claim(1)[0].Receipt
+		crash := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put cursor", Nth: 1, Fault: fault.CrashBefore})
+		_, err := f.faulty(crash).Topics.Seek(f.t.Context(), f.name, workers, topics.Start{})
+		f.want("the seek has failed", err != nil, true)
+		f.Restart()
+		cursor := &record.Cursor{Subscription: f.workers().Seek.ID, Segment: receipt.Segment}
+		f.Must(f.Records.Apply(f.t.Context(), meta.Put{Record: cursor, Version: 1}))
+		f.Records.Damage(cursor.Key())
+		f.seek()
+		f.want("the job", []string{f.job(id).Phase, f.ack(receipt)}, "[running ok]")
 	})
 }
 
