@@ -77,8 +77,8 @@ type jobQueuePlan struct {
 	// topics counts the new topics. ops has all writes but those of the segments of a new jobs' topic.
 	topics        int
 	ops, segments []meta.Op
-	// inheritedResults is the result topic of the backfill that a retry continues.
-	inheritedResults queue.TopicID
+	// inherited has the companions that a retry shares with its source.
+	inherited []queue.TopicID
 }
 
 func (p *jobQueuePlan) plan(ctx context.Context) ([]meta.Op, error) {
@@ -148,22 +148,26 @@ func (p *jobQueuePlan) planQueue(ctx context.Context) error {
 		return err
 	}
 	sub.Start, sub.Round = Start{}.text(), record.Round{ID: sub.ID, Number: 1}
-	return p.checkResultsAreNotShared(ctx, sub)
+	return p.checkCompanionsAreNotShared(ctx, sub)
 }
 
-// checkResultsAreNotShared refuses another queue's own result topic if either queue is a backfill, whose commands list and delete that
-// topic. A retry adds to the results of its source, and a queue may continue those that an earlier one of its name has left.
-func (p *jobQueuePlan) checkResultsAreNotShared(ctx context.Context, sub *record.Subscription) error {
-	if p.request.Subscription.ResultTopic == nil {
-		return nil
-	}
-	topic, err := p.resolveReference(ctx, sub, record.RoleResult)
-	if err != nil || topic.ID() == p.inheritedResults || topic.Name == p.name+wire.ResultsSuffix {
-		return err
-	}
-	if owner := catalog.JobQueueMarkOf(topic.Topic); owner.Part == catalog.PartResults && (owner.Backfill || p.queue.Mark.Backfill) {
-		return queue.Invalid(record.RoleResult.Setting(), nil,
-			"topic %s belongs to another job queue or backfill, and is deleted with it; to share results, create a topic for them", topic.Name)
+// checkCompanionsAreNotShared refuses another queue's own companion if either queue is a backfill, whose commands list and delete
+// those topics. A retry adds to those of its source, and a queue may continue those that an earlier one of its name has left.
+func (p *jobQueuePlan) checkCompanionsAreNotShared(ctx context.Context, sub *record.Subscription) error {
+	for _, c := range Companions() {
+		if *c.Setting(&p.request.Subscription) == nil {
+			continue
+		}
+		topic, err := p.resolveReference(ctx, sub, c.Role)
+		if err != nil {
+			return err
+		}
+		owner := catalog.JobQueueMarkOf(topic.Topic)
+		isShared := owner.Part != "" && owner.Part != catalog.PartJobs && !slices.Contains(p.inherited, topic.ID()) && topic.Name != p.name+c.Suffix
+		if isShared && (owner.Backfill || p.queue.Mark.Backfill) {
+			return queue.Invalid(c.Role.Setting(), nil,
+				"topic %s belongs to another job queue or backfill, and is deleted with it; to share a topic, create one for that", topic.Name)
+		}
 	}
 	return nil
 }
@@ -197,8 +201,8 @@ func (p *jobQueuePlan) inherit(ctx context.Context, mark *catalog.JobQueueMark) 
 			return err
 		case err != nil, c.Part == catalog.PartDeadLetters && source.Mark.Owns(catalog.JobQueueMarkOf(topic.Topic)):
 			*c.Setting(&inherited) = nil
-		case c.Part == catalog.PartResults:
-			p.inheritedResults = topic.ID()
+		default:
+			p.inherited = append(p.inherited, topic.ID())
 		}
 	}
 	p.request.Subscription = OverlaySettings(inherited, p.request.Subscription)

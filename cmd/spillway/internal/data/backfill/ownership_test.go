@@ -78,9 +78,12 @@ func TestResultsOfAnotherQueueAreNotTakenListedOrDeleted(t *testing.T) {
 	for _, err := range []error{
 		ofQueue, send(ctx, f.client, "b", jobs, Options{Settings: into("a.results"), Warn: func(string) {}}),
 		send(ctx, f.client, "b", jobs, Options{Settings: into("queue.results"), Warn: func(string) {}}),
+		send(ctx, f.client, "b", jobs, Options{Settings: into("queue.dead"), Warn: func(string) {}}),
+		send(ctx, f.client, "b", jobs, Options{Settings: client.SubscriptionConfig{DeadLetterTopic: new("a.dead")}, Warn: func(string) {}}),
+		send(ctx, f.client, "b", jobs, Options{Settings: client.SubscriptionConfig{CompletionTopic: new("queue.results")}, Warn: func(string) {}}),
 	} {
 		if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), "belongs to another job queue") {
-			t.Errorf("got %v, want a refusal of the result topic", err)
+			t.Errorf("got %v, want a refusal of the topic", err)
 		}
 	}
 
