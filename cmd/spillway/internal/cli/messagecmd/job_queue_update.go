@@ -3,6 +3,7 @@ package messagecmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"reflect"
 
 	"github.com/spf13/cobra"
@@ -39,7 +40,7 @@ func jobQueueUpdate(env *app.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return change.apply(ctx, env, s)
+			return asQueueUpdate(change.apply(ctx, env, s), args[0])
 		})
 	c.Long = c.Short + `.
 
@@ -53,8 +54,17 @@ the former value still start, and log the difference. The ordering cannot be cha
 		if err != nil {
 			return app.Loss{}, err
 		}
-		return topiccmd.UpdateLoss(ctx, s, args[0], change.jobs)
+		loss, err := topiccmd.UpdateLoss(ctx, s, args[0], change.jobs)
+		return loss, asQueueUpdate(err, args[0])
 	})
+}
+
+// asQueueUpdate makes the error of a request for a queue's topic or subscription speak of the queue.
+func asQueueUpdate(err error, name string) error {
+	if e, ok := errors.AsType[*client.APIError](err); ok {
+		e.Op = "update job queue " + name
+	}
+	return err
 }
 
 func (c *jobQueueChange) apply(ctx context.Context, env *app.Env, s *app.Connection) error {
