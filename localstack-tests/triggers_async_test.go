@@ -86,7 +86,7 @@ func asyncTrigger(t *testing.T, w *deployer, d *deployment) {
 }
 
 // handedJobs waits until the function has handed off n jobs, and returns all that it has.
-func handedJobs(t *testing.T, d *deployment, n int) (jobs []client.Job) {
+func handedJobs(t *testing.T, d *deployment, n int) (jobs []client.JobReference) {
 	t.Helper()
 	var references map[string]string
 	eventually(t, "jobs are handed off", func() bool {
@@ -97,7 +97,7 @@ func handedJobs(t *testing.T, d *deployment, n int) (jobs []client.Job) {
 		t.FailNow()
 	}
 	for _, reference := range references {
-		var job client.Job
+		var job client.JobReference
 		done[any](t)(nil, json.Unmarshal([]byte(reference), &job))
 		jobs = append(jobs, job)
 	}

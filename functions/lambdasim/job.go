@@ -69,7 +69,7 @@ func (f *jobFunction) handleJob(ctx context.Context, m *client.Received) error {
 		case err == nil:
 			_ = f.client.AckJob(f.ctx, reference)
 		case errors.Is(err, errHandlerFailed):
-			_ = f.client.RetryJob(f.ctx, reference, client.ReleaseOptions{Reason: err.Error()})
+			_ = f.client.FailJob(f.ctx, reference, client.ReleaseOptions{Reason: err.Error()})
 		}
 	})
 	return nil

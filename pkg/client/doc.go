@@ -9,7 +9,7 @@
 //     as its handlers can start soon. [Consumer.Health] reports whether it is working.
 //   - [Reader] reads a topic as a log, alone or as a member of a group.
 //   - [LambdaHandler] and [WebhookHandler] run a Consumer's handler as the target of a trigger, in either mode. The handler
-//     of an asynchronous trigger can pass its [Job] to another process, with [Received.HandOff].
+//     of an asynchronous trigger can pass its [JobReference] to another process, with [Received.HandOff].
 //
 // Messages are sent as [Message] and arrive as [Received]. Package oteltrace traces them with OpenTelemetry.
 //

@@ -18,9 +18,9 @@ const (
 	startTimeout = 25 * time.Second
 )
 
-// Job refers to the job of an asynchronous trigger. Any process that may settle the subscription's messages can read, extend and
+// JobReference refers to the job of an asynchronous trigger. Any process that may settle the subscription's messages can read, extend and
 // settle the job with it. Pass it on as JSON, which "spillway job" reads too. See Received.HandOff.
-type Job struct {
+type JobReference struct {
 	Topic        string `json:"topic"`
 	Subscription string `json:"subscription"`
 	Receipt      string `json:"receipt"`
@@ -28,7 +28,7 @@ type Job struct {
 
 // ReadJob returns the message of a job, whose body it does not fetch if that is large; see Received.Open, Received.Save and Received.URL.
 // Those renew the body's URL while the job's claim is live. Errors are as for AckJob.
-func (c *Client) ReadJob(ctx context.Context, job Job) (*Received, error) {
+func (c *Client) ReadJob(ctx context.Context, job JobReference) (*Received, error) {
 	var message *wire.Message
 	err := c.onJob(ctx, job, func([]Receipt) ([]error, error) {
 		var response wire.ReceiptsAnswer
@@ -62,12 +62,12 @@ func (c *Client) ReadJob(ctx context.Context, job Job) (*Received, error) {
 //
 // So that an outage does not repeat the job, temporary failures are retried until ctx ends or for queue.MaxJobTimeout, unless
 // RetryPolicy.Attempts is 1.
-func (c *Client) AckJob(ctx context.Context, job Job) error {
+func (c *Client) AckJob(ctx context.Context, job JobReference) error {
 	return c.retryFinishedJob(ctx, func() error { return c.ackJob(ctx, job) })
 }
 
 // ackJob is AckJob with the retries of an ordinary request.
-func (c *Client) ackJob(ctx context.Context, job Job) error {
+func (c *Client) ackJob(ctx context.Context, job JobReference) error {
 	return c.onJob(ctx, job, func(receipts []Receipt) ([]error, error) {
 		return c.Ack(ctx, job.Topic, job.Subscription, receipts)
 	})
@@ -91,9 +91,9 @@ func jobEnded(err error) bool {
 	return claimLost(err) || refusedAsCancelled(err) || queue.CodeOf(err) == queue.CodeResultUnconfirmed
 }
 
-// RetryJob releases a job that has failed. Unless o has a delay, the message waits for the subscription's backoff, which by
+// FailJob ends a job's attempt as a failure. Unless o has a delay, the next attempt waits for the subscription's backoff, which by
 // default is 1 s, doubled with each attempt. With o.Uncounted the job is postponed. Errors are as for AckJob.
-func (c *Client) RetryJob(ctx context.Context, job Job, o ReleaseOptions) error {
+func (c *Client) FailJob(ctx context.Context, job JobReference, o ReleaseOptions) error {
 	return c.onJob(ctx, job, func(receipts []Receipt) ([]error, error) {
 		return c.Release(ctx, job.Topic, job.Subscription, receipts, o)
 	})
@@ -101,15 +101,15 @@ func (c *Client) RetryJob(ctx context.Context, job Job, o ReleaseOptions) error 
 
 // DeadLetterJob moves a job's message to the dead-letter topic now. If the subscription has none, it fails and the job stays
 // unsettled. Other errors are as for AckJob.
-func (c *Client) DeadLetterJob(ctx context.Context, job Job, reason string) error {
-	return c.RetryJob(ctx, job, ReleaseOptions{DeadLetter: true, Reason: reason})
+func (c *Client) DeadLetterJob(ctx context.Context, job JobReference, reason string) error {
+	return c.FailJob(ctx, job, ReleaseOptions{DeadLetter: true, Reason: reason})
 }
 
 // ExtendJob makes a job time out after the given time from now, queue.MinVisibilityTimeout to queue.MaxJobTimeout. Errors are as for
 // AckJob. A running handler uses Received.ExtendJob instead.
 //
 // In a job queue, ErrJobCancelled means that the job was extended, but is cancelled: stop working on it, and call AckJob.
-func (c *Client) ExtendJob(ctx context.Context, job Job, timeout time.Duration) error {
+func (c *Client) ExtendJob(ctx context.Context, job JobReference, timeout time.Duration) error {
 	cancelled, err := c.extendJob(ctx, job, &wire.ExtendRequest{VisibilityTimeout: Seconds(timeout)})
 	if err == nil && cancelled {
 		return jobCancelled("extend")
@@ -118,7 +118,7 @@ func (c *Client) ExtendJob(ctx context.Context, job Job, timeout time.Duration) 
 }
 
 // onJob sends a request with the job's receipt. The client retries a failed request, and onJob retries a failed receipt.
-func (c *Client) onJob(ctx context.Context, job Job, send func([]Receipt) ([]error, error)) error {
+func (c *Client) onJob(ctx context.Context, job JobReference, send func([]Receipt) ([]error, error)) error {
 	receipt, err := job.parseReceipt()
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (c *Client) onJob(ctx context.Context, job Job, send func([]Receipt) ([]err
 	return cmp.Or(requestErr, err)
 }
 
-func (j Job) parseReceipt() (Receipt, error) {
+func (j JobReference) parseReceipt() (Receipt, error) {
 	receipt, err := queue.ParseReceipt(j.Receipt)
 	if err != nil {
 		return receipt, queue.Invalid("receipt", nil, "is not a receipt")
@@ -146,14 +146,14 @@ func (j Job) parseReceipt() (Receipt, error) {
 //
 // Only one call succeeds for each delivery. ErrClaimLost means that the event is a duplicate or came late, and must be ignored.
 // ErrJobCancelled means that the job must not run either.
-func (c *Client) StartJob(ctx context.Context, job Job, timeout time.Duration) (Job, error) {
+func (c *Client) StartJob(ctx context.Context, job JobReference, timeout time.Duration) (JobReference, error) {
 	started, err := c.startJob(ctx, job, timeout, false)
 	if err != nil {
-		return Job{}, err
+		return JobReference{}, err
 	}
 	job.Receipt = started.receipt.String()
 	if started.cancelled {
-		return Job{}, errors.Join(jobCancelled(opStartJob), c.ackJob(ctx, job))
+		return JobReference{}, errors.Join(jobCancelled(opStartJob), c.ackJob(ctx, job))
 	}
 	return job, nil
 }
@@ -169,7 +169,7 @@ type startedJob struct {
 	cancelled bool
 }
 
-func (c *Client) startJob(ctx context.Context, job Job, timeout time.Duration, reference bool) (started startedJob, err error) {
+func (c *Client) startJob(ctx context.Context, job JobReference, timeout time.Duration, reference bool) (started startedJob, err error) {
 	receipt, err := job.parseReceipt()
 	if err != nil {
 		return started, err
@@ -205,7 +205,7 @@ func (c *Client) startJob(ctx context.Context, job Job, timeout time.Duration, r
 }
 
 // sendStart makes one attempt to start a job.
-func (c *Client) sendStart(ctx context.Context, job Job, in *wire.ExtendRequest) (*wire.ReceiptResult, error) {
+func (c *Client) sendStart(ctx context.Context, job JobReference, in *wire.ExtendRequest) (*wire.ReceiptResult, error) {
 	ctx, cancel := withAttemptTimeout(ctx, startTimeout/3) // a request that hangs must leave time for another
 	defer cancel()
 	var response wire.ReceiptsAnswer

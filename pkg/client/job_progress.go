@@ -83,7 +83,7 @@ func (m *Received) LastProgress() json.RawMessage {
 
 // ReportProgress is Received.Progress for the holder of a job's reference. Each call sends a request, whose response says whether the job
 // was cancelled. If so, stop working on it and call AckJob. Errors are as for ExtendJob.
-func (c *Client) ReportProgress(ctx context.Context, job Job, value any) (cancelled bool, _ error) {
+func (c *Client) ReportProgress(ctx context.Context, job JobReference, value any) (cancelled bool, _ error) {
 	encoded, err := EncodeProgress(value)
 	if err != nil {
 		return false, err
@@ -106,7 +106,7 @@ func EncodeProgress(value any) (json.RawMessage, error) {
 }
 
 // extendJob sends an extend request with the job's receipt, and reports whether the job was cancelled.
-func (c *Client) extendJob(ctx context.Context, job Job, in *wire.ExtendRequest) (cancelled bool, _ error) {
+func (c *Client) extendJob(ctx context.Context, job JobReference, in *wire.ExtendRequest) (cancelled bool, _ error) {
 	in.Receipts = []string{job.Receipt}
 	err := c.onJob(ctx, job, func([]Receipt) ([]error, error) {
 		results, err := c.sendExtend(ctx, job.Topic, job.Subscription, in, 0)

@@ -77,19 +77,19 @@ func (q *JobQueue) Status(ctx context.Context) (*JobQueueStatus, error) {
 }
 
 // Job refers to the job with the given ID, which may come from another process. It sends no request.
-func (q *JobQueue) Job(id string) *SubmittedJob { return &SubmittedJob{ID: id, queue: q} }
+func (q *JobQueue) Job(id string) *Job { return &Job{ID: id, queue: q} }
 
 // Submit sends a job, and returns when it is stored. It uploads a large body and retries as a Producer with default options does. If ctx
 // ends first, the error is of KindOutcomeUnknown if the job may have been stored.
 //
-// Each call sends requests of its own. To submit many jobs at once, use a Producer on the queue's name, and pass Result.JobID to Job.
-func (q *JobQueue) Submit(ctx context.Context, m Message) (*SubmittedJob, error) {
+// Each call sends requests of its own. To submit many jobs at once, use a Producer on the queue's name, and pass Result.JobID to JobQueue.Job.
+func (q *JobQueue) Submit(ctx context.Context, m Message) (*Job, error) {
 	return q.submit(ctx, func(p *Producer) (*Future, error) { return p.Send(ctx, m) })
 }
 
 // SubmitJSON is Submit with the JSON encoding of value as the body. m.Body must be empty. It refuses a value that contains a
 // struct with data and no exported field, such as an error, which would arrive as {}.
-func (q *JobQueue) SubmitJSON(ctx context.Context, m Message, value any) (*SubmittedJob, error) {
+func (q *JobQueue) SubmitJSON(ctx context.Context, m Message, value any) (*Job, error) {
 	if len(m.Body) > 0 {
 		return nil, queue.Invalid("body", nil, "must be empty if the body is a value")
 	}
@@ -104,16 +104,16 @@ func (q *JobQueue) SubmitJSON(ctx context.Context, m Message, value any) (*Submi
 }
 
 // SubmitReader is Submit for a body that is read and uploaded as by Producer.SendReader.
-func (q *JobQueue) SubmitReader(ctx context.Context, m Message, body io.Reader, size int64, o UploadOptions) (*SubmittedJob, error) {
+func (q *JobQueue) SubmitReader(ctx context.Context, m Message, body io.Reader, size int64, o UploadOptions) (*Job, error) {
 	return q.submit(ctx, func(p *Producer) (*Future, error) { return p.SendReader(ctx, m, body, size, o) })
 }
 
 // SubmitFile is SubmitReader for the content of a file.
-func (q *JobQueue) SubmitFile(ctx context.Context, m Message, path string, o UploadOptions) (*SubmittedJob, error) {
+func (q *JobQueue) SubmitFile(ctx context.Context, m Message, path string, o UploadOptions) (*Job, error) {
 	return q.submit(ctx, func(p *Producer) (*Future, error) { return p.SendFile(ctx, m, path, o) })
 }
 
-func (q *JobQueue) submit(ctx context.Context, send func(*Producer) (*Future, error)) (*SubmittedJob, error) {
+func (q *JobQueue) submit(ctx context.Context, send func(*Producer) (*Future, error)) (*Job, error) {
 	if ctx.Err() != nil { // a Producer would accept the job
 		return nil, canceled(ctx, opProduce)
 	}
@@ -133,7 +133,7 @@ func (q *JobQueue) submit(ctx context.Context, send func(*Producer) (*Future, er
 	if err != nil {
 		return nil, err
 	}
-	return &SubmittedJob{ID: result.JobID(), Duplicate: result.Duplicate, queue: q}, nil
+	return &Job{ID: result.JobID(), Duplicate: result.Duplicate, queue: q}, nil
 }
 
 // Worker is a Consumer of a job queue, together with its handler.

@@ -28,12 +28,12 @@ func newJobQueueFixture(t *testing.T) (*targetFixture, *client.JobQueue) {
 	return &targetFixture{t: t, c: s.Client, url: s.URL, subscription: "workers"}, q
 }
 
-func submit(t *testing.T, q *client.JobQueue, body string) *client.SubmittedJob {
+func submit(t *testing.T, q *client.JobQueue, body string) *client.Job {
 	t.Helper()
 	return must(q.Submit(t.Context(), client.Message{Key: []byte("customer"), Body: []byte(body)}))(t)
 }
 
-func awaitProgress(t *testing.T, job *client.SubmittedJob, want string) *client.JobStatus {
+func awaitProgress(t *testing.T, job *client.Job, want string) *client.JobStatus {
 	t.Helper()
 	var status *client.JobStatus
 	wait.For(t, "the progress "+want, func() bool {
@@ -43,7 +43,7 @@ func awaitProgress(t *testing.T, job *client.SubmittedJob, want string) *client.
 	return status
 }
 
-func resultText(t *testing.T, job *client.SubmittedJob) string {
+func resultText(t *testing.T, job *client.Job) string {
 	t.Helper()
 	return string(must(must(job.Result(t.Context()))(t).Bytes(t.Context()))(t))
 }
@@ -83,7 +83,7 @@ func TestSubmitTakesEveryKindOfBody(t *testing.T) {
 	first := must(q.Submit(ctx, client.Message{Body: []byte("once"), DedupID: "d"}))(t)
 	repeat := must(q.Submit(ctx, client.Message{Body: []byte("twice"), DedupID: "d"}))(t)
 	wantSame(t, "a repeat", []any{repeat.ID, repeat.Duplicate, first.Duplicate}, []any{first.ID, true, false})
-	jobs := map[string]*client.SubmittedJob{
+	jobs := map[string]*client.Job{
 		" once":                    first,
 		" " + large:                submit(t, q, large),
 		`application/json {"a":1}`: must(q.SubmitJSON(ctx, client.Message{}, map[string]int{"a": 1}))(t),
@@ -243,7 +243,7 @@ func TestContainerReportsProgressAndLearnsOfACancel(t *testing.T) {
 	f, q := newJobQueueFixture(t)
 	ctx, next := t.Context(), f.queueEvents(time.Hour)
 	job := submit(t, q, "talk")
-	var reference client.Job
+	var reference client.JobReference
 	must(f.lambda(f.c, func(_ context.Context, m *client.Received) (err error) {
 		reference, err = m.HandOff()
 		return errors.Join(err, m.Progress(1), m.Progress(2))

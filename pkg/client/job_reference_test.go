@@ -18,10 +18,10 @@ import (
 )
 
 // claimJob claims the next message, and returns only its reference.
-func (f *targetFixture) claimJob() client.Job {
+func (f *targetFixture) claimJob() client.JobReference {
 	f.t.Helper()
 	m := must(f.c.Claim(f.t.Context(), "videos", "encode", client.ClaimOptions{MaxMessages: 1, VisibilityTimeout: time.Hour}))(f.t)[0]
-	return client.Job{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}
+	return client.JobReference{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}
 }
 
 // container returns a client that has only the routes of the right to settle. Its requests fail while outage is positive, and each

@@ -24,7 +24,7 @@ type (
 // longer kept.
 var ErrJobUnknown = errors.New("the outcome of the job is unknown")
 
-// JobFailedError is the error of SubmittedJob.Result for a job that has become a dead letter. See SubmittedJob.Retry.
+// JobFailedError is the error of Job.Result for a job that has become a dead letter. See Job.Retry.
 type JobFailedError struct {
 	ID string
 	// Reason is why the last attempt failed. It may quote the job's body.
@@ -40,8 +40,8 @@ func (e *JobFailedError) Error() string {
 	return "job " + e.ID + " has failed: " + e.Reason
 }
 
-// SubmittedJob is a job of a JobQueue, as its sender sees it. Unlike a Job, it has nothing to do with a claim.
-type SubmittedJob struct {
+// Job is a job of a JobQueue, as its sender sees it. Unlike a JobReference, it has nothing to do with a claim.
+type Job struct {
 	// ID is what the job's send has returned. It stays valid when a delayed job becomes due, and after a retry.
 	ID string
 	// Duplicate reports that the submit has stored nothing, because this job has the same DedupID.
@@ -52,7 +52,7 @@ type SubmittedJob struct {
 
 // Status returns how the job is doing, without its result. It needs the right to produce, consume or read. For an ID that the queue cannot
 // know, the error is ErrJobUnknown.
-func (j *SubmittedJob) Status(ctx context.Context) (*JobStatus, error) {
+func (j *Job) Status(ctx context.Context) (*JobStatus, error) {
 	var response wire.JobResult
 	if err := j.send(ctx, &request{op: opGetJob, method: http.MethodGet, out: &response}); err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func (j *SubmittedJob) Status(ctx context.Context) (*JobStatus, error) {
 //
 // The error is a *JobFailedError, ErrJobCancelled or ErrJobUnknown if the job has not succeeded. It wraps the error of ctx if that ends
 // first. Once the server has responded, Result waits through outages.
-func (j *SubmittedJob) Result(ctx context.Context) (*Received, error) {
+func (j *Job) Result(ctx context.Context) (*Received, error) {
 	q := j.queue
 	status, err := q.client.WaitForResult(ctx, q.name, q.layout.Subscription, j.ID, ResultOptions{ResultTopic: q.layout.ResultTopic})
 	switch {
@@ -83,14 +83,14 @@ func (j *SubmittedJob) Result(ctx context.Context) (*Received, error) {
 
 // Cancel cancels the job wherever it is, and tells its handler if that is running. It needs the right to produce. If the job has already
 // ended in another way, that is no error: JobCancelResult.Cancelled is false.
-func (j *SubmittedJob) Cancel(ctx context.Context) (out JobCancelResult, _ error) {
+func (j *Job) Cancel(ctx context.Context) (out JobCancelResult, _ error) {
 	err := j.send(ctx, &request{op: "cancel job", method: http.MethodPost, out: &out}, "cancel")
 	return out, err
 }
 
 // Retry gives a job that has failed new attempts, under the same ID. It needs the right to produce or operate. For any other job,
 // JobRetryResult.Retried is false. If a response is lost, the error is ErrOutcomeUnknown.
-func (j *SubmittedJob) Retry(ctx context.Context) (out JobRetryResult, _ error) {
+func (j *Job) Retry(ctx context.Context) (out JobRetryResult, _ error) {
 	// A repeat would report that nothing was retried, or retry a job that has failed again.
 	r := &request{op: "retry job", method: http.MethodPost, path: topicPath(j.queue.name, "jobs", j.ID, "retry"), out: &out}
 	err := j.queue.client.change(ctx, j.queue.name, r)
@@ -98,7 +98,7 @@ func (j *SubmittedJob) Retry(ctx context.Context) (out JobRetryResult, _ error) 
 }
 
 // send sends an idempotent request to the job, or to a resource below it.
-func (j *SubmittedJob) send(ctx context.Context, r *request, below ...string) error {
+func (j *Job) send(ctx context.Context, r *request, below ...string) error {
 	r.path = topicPath(j.queue.name, append([]string{"jobs", j.ID}, below...)...)
 	return markUnknownJob(j.queue.client.onTopic(ctx, j.queue.name, r))
 }

@@ -160,7 +160,7 @@ func (c *Client) sendResults(ctx context.Context, topic, subscription string, ac
 
 // AckJobWithResult is AckJob with a result. It uploads a Body above 256 KiB first, and waits while the result topic is unavailable.
 // If the result is refused, the job stays unsettled; see AckWithResults for the errors.
-func (c *Client) AckJobWithResult(ctx context.Context, job Job, result JobResult) error {
+func (c *Client) AckJobWithResult(ctx context.Context, job JobReference, result JobResult) error {
 	if size := int64(len(result.Body)); size > c.inlineResultLimit() && result.Object.Name == "" {
 		var err error
 		if result, err = c.PrepareResult(ctx, job, bytes.NewReader(result.Body), size, result.Headers); err != nil {
@@ -171,7 +171,7 @@ func (c *Client) AckJobWithResult(ctx context.Context, job Job, result JobResult
 }
 
 // ackJobWith sends a result that needs no upload and the last progress of a watched job, with the retries of an ordinary request. Both may be nil.
-func (c *Client) ackJobWith(ctx context.Context, job Job, result *JobResult, watched *watchedJob) error {
+func (c *Client) ackJobWith(ctx context.Context, job JobReference, result *JobResult, watched *watchedJob) error {
 	return c.onJob(ctx, job, func(receipts []Receipt) ([]error, error) {
 		progress := lastProgress(ctx, watched)[receipts[0]]
 		return c.ackEach(ctx, job.Topic, job.Subscription, []pendingAck{{receipts[0], result, progress}})

@@ -49,7 +49,7 @@ type JobStatus struct {
 	Progress json.RawMessage
 	// Due is when a job that is delayed or retrying can be claimed, and otherwise zero.
 	Due time.Time
-	// Result is set for JobSucceeded, except by SubmittedJob.Status. Its body may be delivered by reference, so read it with Bytes, Open or Save.
+	// Result is set for JobSucceeded, except by Job.Status. Its body may be delivered by reference, so read it with Bytes, Open or Save.
 	Result *Received
 	// Detail says why a finished job has no result. Its wording may change.
 	Detail string

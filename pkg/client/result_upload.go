@@ -16,7 +16,7 @@ import (
 // PrepareResult makes a job's result of the next size bytes of r, 0 to queue.MaxUploadBytes. It reads up to 256 KiB into Body, and
 // uploads anything larger as Upload does, for which the job's claim must stay live. It is retried as AckJob is, and needs only the right to consume.
 // If the upload finds the job cancelled, PrepareResult acknowledges the job and fails with ErrJobCancelled.
-func (c *Client) PrepareResult(ctx context.Context, job Job, r io.Reader, size int64, headers map[string]string) (JobResult, error) {
+func (c *Client) PrepareResult(ctx context.Context, job JobReference, r io.Reader, size int64, headers map[string]string) (JobResult, error) {
 	if _, err := job.parseReceipt(); err != nil {
 		return JobResult{}, err
 	}
@@ -29,7 +29,7 @@ func (c *Client) PrepareResult(ctx context.Context, job Job, r io.Reader, size i
 
 // resultUpload directs an upload to the result topic of a job's subscription.
 type resultUpload struct {
-	job Job
+	job JobReference
 	// message, if set, is the job's message. The upload then waits while the result topic is unavailable.
 	message *Received
 }

@@ -161,8 +161,8 @@ func (t *target) watch(m *Received) *watchedJob {
 	return m.result.job
 }
 
-func (m *Received) reference() Job {
-	return Job{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}
+func (m *Received) reference() JobReference {
+	return JobReference{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}
 }
 
 // call runs the handler, unless it is still running for an earlier delivery of the message.

@@ -29,9 +29,9 @@ func TestWebhookThatIsKilledWhileItStopsCostsNoAttempt(t *testing.T) {
 		defer killed.Store(bytes.Contains(body, []byte(`"count_delivery":false`)))
 		return http.DefaultTransport.RoundTrip(r)
 	})
-	jobs, finish := make(chan client.Job, 1), make(chan struct{})
+	jobs, finish := make(chan client.JobReference, 1), make(chan struct{})
 	h := must(client.NewWebhookHandler(c, func(_ context.Context, m *client.Received) error {
-		jobs <- client.Job{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}
+		jobs <- client.JobReference{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}
 		<-finish
 		return nil
 	}, client.WebhookOptions{Secrets: []string{webhookSecret}, TargetOptions: f.options()}))(t)

@@ -16,9 +16,9 @@ var ErrNotAJob = errors.New("the message is not a job: that needs a trigger with
 
 // HandOff returns a reference with which another process settles the job. The handler should pass it on and return nil, and the job
 // then stays unsettled. If the handler fails instead, the job is released as usual, and the reference becomes invalid.
-func (m *Received) HandOff() (Job, error) {
+func (m *Received) HandOff() (JobReference, error) {
 	if m.origin == nil || m.origin.job == nil {
-		return Job{}, ErrNotAJob
+		return JobReference{}, ErrNotAJob
 	}
 	m.origin.job.handedOff.Store(true)
 	return m.reference(), nil
@@ -208,7 +208,7 @@ func (j *runningJob) settle(ctx context.Context, result error, shutdown bool) er
 	o := j.releaseOptions(j.message, result, shutdown)
 	release := func(ctx context.Context) error {
 		j.message.watched().flush(ctx)
-		return j.client.RetryJob(ctx, job, o)
+		return j.client.FailJob(ctx, job, o)
 	}
 	if o.DeadLetter {
 		err := j.retryWhileClaimed(ctx, release)

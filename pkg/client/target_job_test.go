@@ -162,7 +162,7 @@ func TestJobIsReleasedAsByAConsumer(t *testing.T) {
 			t.Parallel()
 			f, event := oneJob(t, test.config, time.Hour)
 			c, releases := f.recordReleases()
-			var job client.Job
+			var job client.JobReference
 			must(f.lambda(c, func(_ context.Context, m *client.Received) error {
 				job, _ = m.HandOff() // a failure overrides it
 				return test.result
@@ -258,7 +258,7 @@ func TestHandedOffJobIsSettledByItsReference(t *testing.T) {
 	t.Parallel()
 	f, ctx := newTargetFixture(t, client.SubscriptionConfig{}), t.Context()
 	next := f.queueEvents(time.Hour)
-	handOff := func(wantAttempt uint32) (job client.Job) {
+	handOff := func(wantAttempt uint32) (job client.JobReference) {
 		var text []byte
 		must(f.lambda(f.c, func(_ context.Context, m *client.Received) error {
 			if m.Attempt != wantAttempt {
@@ -274,7 +274,7 @@ func TestHandedOffJobIsSettledByItsReference(t *testing.T) {
 	f.send(client.Message{Body: []byte("a")})
 	first := handOff(1)
 	noError(t, f.c.ExtendJob(ctx, first, 2*time.Hour))
-	noError(t, f.c.RetryJob(ctx, first, client.ReleaseOptions{HasDelay: true}))
+	noError(t, f.c.FailJob(ctx, first, client.ReleaseOptions{HasDelay: true}))
 	second := handOff(2)
 	if err := f.c.ExtendJob(ctx, first, time.Hour); !errors.Is(err, client.ErrClaimLost) {
 		t.Errorf("extension of the earlier attempt: %v", err)
@@ -288,7 +288,7 @@ func TestHandedOffJobIsSettledByItsReference(t *testing.T) {
 	wantSame(t, "pending messages", len(f.pending()), 1)
 	noError(t, f.c.AckJob(ctx, third))
 	wantSame(t, "pending messages after the ack", len(f.pending()), 0)
-	if err := f.c.AckJob(ctx, client.Job{Topic: "videos", Subscription: "encode"}); !queue.Is(err, queue.KindInvalid) {
+	if err := f.c.AckJob(ctx, client.JobReference{Topic: "videos", Subscription: "encode"}); !queue.Is(err, queue.KindInvalid) {
 		t.Errorf("without a receipt: %v", err)
 	}
 }

@@ -226,7 +226,7 @@ func TestWebhookGivesBackAJobWhoseHandlerStillRuns(t *testing.T) {
 	next := f.queueEvents(time.Hour)
 	f.send(client.Message{Body: []byte("a")})
 	c, releases := f.recordReleases()
-	jobs, finish := make(chan client.Job, 2), make(chan struct{})
+	jobs, finish := make(chan client.JobReference, 2), make(chan struct{})
 	h := must(client.NewWebhookHandler(c, func(_ context.Context, m *client.Received) error {
 		job, err := m.HandOff()
 		jobs <- job
@@ -234,7 +234,7 @@ func TestWebhookGivesBackAJobWhoseHandlerStillRuns(t *testing.T) {
 		return err
 	}, client.WebhookOptions{Secrets: []string{webhookSecret}, TargetOptions: f.options()}))(t)
 	wantSame(t, "first delivery", postEvent(t, h, next()), http.StatusAccepted)
-	noError(t, f.c.RetryJob(t.Context(), wait.Receive(t, "the handler", jobs), client.ReleaseOptions{HasDelay: true}))
+	noError(t, f.c.FailJob(t.Context(), wait.Receive(t, "the handler", jobs), client.ReleaseOptions{HasDelay: true}))
 	wantSame(t, "redelivery", postEvent(t, h, next()), http.StatusAccepted)
 	wait.For(t, "the redelivery to be reported or started", func() bool {
 		f.mu.Lock()

@@ -29,7 +29,7 @@ func newSDKOpener() func(context.Context, *request) (jobAPI, error) {
 }
 
 func (s sdk) submit(ctx context.Context, body []byte) (_ string, err error) {
-	var job *client.SubmittedJob
+	var job *client.Job
 	if s.Transfer {
 		job, err = s.queue.SubmitFile(ctx, client.Message{}, s.File, client.UploadOptions{})
 	} else {

@@ -44,7 +44,7 @@ export function RetryJobButton({ queue, id }: Props) {
   }
 
   const dialog = (
-    <ActionDialog title={`Retry job ${id}?`} confirm="Retry job" command={command("job redrive", [queue, id])} perform={perform}>
+    <ActionDialog title={`Retry job ${id}?`} confirm="Retry job" command={command("job retry", [queue, id])} perform={perform}>
       <p>The job moves to the end of the queue, with all of its attempts and without its progress. It keeps its ID.</p>
     </ActionDialog>
   );

@@ -134,7 +134,7 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 			body: `{"filter":{"search":"hush","reason":"hush","key":"hush","headers":{"h":"hush"}},"discard":true}`,
 			want: []string{`msg="redrive started" topic=orders id=`, "discard=true", "new.redrive.filter.search=(hidden)"},
 		},
-		"cancelRedrive":     {path: running, want: []string{"old.redrive.state=running", "new.redrive.state=canceled"}},
+		"cancelRedrive":     {path: running, want: []string{"old.redrive.state=running", "new.redrive.state=cancelled"}},
 		"retryJob":          {path: failedJob, want: []string{`msg="job retried" topic=videos id=`}},
 		"cancelJob":         {path: waitingJob, want: []string{`msg="job cancelled" topic=videos id=`}},
 		"deleteReaderGroup": {want: []string{"msg=deleted topic=orders group=index"}},

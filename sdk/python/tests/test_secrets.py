@@ -76,7 +76,7 @@ class Failures(JobQueueSupport):
         await self.open()
         await self.submit()
         path = f"/v1/topics/{self.topic}/subscriptions/workers/claims"
-        for settle, options in (self.admin.retry_job, {"delay": 0}), (self.admin.dead_letter_job, {}):
+        for settle, options in (self.admin.fail_job, {"delay": 0}), (self.admin.dead_letter_job, {}):
             [claimed] = (await self.admin.call("POST", path, {"wait": 20}))["messages"]
             await settle(JobReference(self.topic, "workers", claimed["receipt"]), reason=f"no {PASSWORD}", **options)
         self.assertEqual([request["reason"] for request in self.proxy.bodies("release")], ["no ***"] * 2)

@@ -280,7 +280,7 @@ class Jobs(TriggerSupport):
         self.assertEqual(self.proxy.bodies("ack"), [])
         await self.admin.extend_job(job, timedelta(hours=1))
         self.assertEqual(self.proxy.bodies("extend")[-1], {"receipts": [job.receipt], "visibility_timeout": 3600})
-        await self.admin.retry_job(job, delay=0, reason="é" * 300)
+        await self.admin.fail_job(job, delay=0, reason="é" * 300)
         retried = await run(await self.next_event())
         with self.assertRaises(ConflictError):
             await self.admin.extend_job(job, 60)

@@ -441,8 +441,8 @@ export class Client {
   }
 
   /** Fails a job's attempt. The job is retried after `delay` seconds, by default after the subscription's backoff. */
-  async retryJob(job: JobReference, options: { delay?: number; reason?: string } = {}): Promise<void> {
-    validateOptions("retryJob", options, { delay: optional(NUMBER), reason: optional(STRING) });
+  async failJob(job: JobReference, options: { delay?: number; reason?: string } = {}): Promise<void> {
+    validateOptions("failJob", options, { delay: optional(NUMBER), reason: optional(STRING) });
     await this.#updateJob(job, "release", { delay: options.delay, reason: toReason(options.reason ?? "") });
   }
 

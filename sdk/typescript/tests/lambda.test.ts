@@ -227,7 +227,7 @@ test("another client extends, retries, acknowledges and dead-letters a job that 
   assert.deepEqual({ ...first, receipt: "" }, { topic, subscription: "s", receipt: "" });
   assert.deepEqual([requests.ack, (await status()).in_flight], [[], 1]);
   await other.extendJob(first, 3600);
-  await other.retryJob(first, { delay: 0, reason: "é".repeat(200) });
+  await other.failJob(first, { delay: 0, reason: "é".repeat(200) });
   const second = await nextJob();
   await assert.rejects(other.extendJob(first, 60), ClaimLostError);
   await other.ackJob(second);

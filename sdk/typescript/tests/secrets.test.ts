@@ -63,7 +63,7 @@ test("the reasons of a job that was handed off are masked", async (t) => {
   useEnvironment(t);
   const { client, requests } = scripted({ results: [{}] }, { results: [{}] });
   const job = { topic: "t", subscription: "s", receipt: "r" };
-  await client.retryJob(job, { reason: `bad ${SECRET}` });
+  await client.failJob(job, { reason: `bad ${SECRET}` });
   await client.deadLetterJob(job, { reason: `bad ${SECRET}` });
   assert.deepEqual(requests.map((request) => request.includes('"reason":"bad ***"')), [true, true]);
 });

@@ -106,7 +106,7 @@ test("job queue: a failed job is found under its failures, and retried", async (
   const job = region(page, "Job");
   for (const text of [failed, "Failed", "no such month"]) await shows(job, text);
   await button(job, "Retry job").click();
-  await shows(page.getByRole("dialog"), `spillway job redrive reports ${failed}`);
+  await shows(page.getByRole("dialog"), `spillway job retry reports ${failed}`);
   await confirm(page, "Retry job");
   await shows(job, "Queued");
   await showsFact(page, "Failed", "0");

@@ -121,7 +121,7 @@ func (l *QueueLoad) recordSend(index int, id string) {
 }
 
 // submitted returns a job once its send has returned, which can be after its delivery.
-func (l *QueueLoad) submitted(index int) *client.SubmittedJob {
+func (l *QueueLoad) submitted(index int) *client.Job {
 	var id string
 	l.await(func() bool {
 		l.update(index, func(j *queueJob) { id = j.sentID })

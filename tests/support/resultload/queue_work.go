@@ -128,7 +128,7 @@ func (l *QueueLoad) runUntilTold(h handler, random *rand.Rand) {
 
 // step reports progress or, if that is due, extends the claim. It returns whether the job is cancelled.
 func (l *QueueLoad) step(h handler) (cancelled bool) {
-	job := client.Job{Topic: QueueName, Subscription: l.names.subscription, Receipt: h.message.Receipt.String()}
+	job := client.JobReference{Topic: QueueName, Subscription: l.names.subscription, Receipt: h.message.Receipt.String()}
 	if left := time.Until(h.expires); left > 0 {
 		send, began := l.reportProgress, l.now()
 		if left < 3*Visibility/4 {
@@ -147,7 +147,7 @@ func (l *QueueLoad) step(h handler) (cancelled bool) {
 	return cancelled
 }
 
-func (l *QueueLoad) extend(h handler, job client.Job, began instant) (cancelled bool, _ error) {
+func (l *QueueLoad) extend(h handler, job client.JobReference, began instant) (cancelled bool, _ error) {
 	err := l.Client.ExtendJob(l.ctx, job, Visibility)
 	cancelled = isCancelled(err)
 	if err != nil && !cancelled {
@@ -159,7 +159,7 @@ func (l *QueueLoad) extend(h handler, job client.Job, began instant) (cancelled 
 	return cancelled, nil
 }
 
-func (l *QueueLoad) reportProgress(h handler, job client.Job, began instant) (cancelled bool, _ error) {
+func (l *QueueLoad) reportProgress(h handler, job client.JobReference, began instant) (cancelled bool, _ error) {
 	var value int
 	l.update(h.index, func(j *queueJob) {
 		value = len(j.reports)

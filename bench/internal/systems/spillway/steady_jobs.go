@@ -92,7 +92,7 @@ func (q *Jobs) DeadLetterBytes(ctx context.Context) (int64, error) {
 	return int64(topic.Messages.Bytes), nil
 }
 
-func (q *Jobs) submit(ctx context.Context, body []byte) (*client.SubmittedJob, error) {
+func (q *Jobs) submit(ctx context.Context, body []byte) (*client.Job, error) {
 	handle, err := q.client.ExistingJobQueue(ctx, q.name)
 	if err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func (q *Jobs) submit(ctx context.Context, body []byte) (*client.SubmittedJob, e
 	return handle.Submit(ctx, client.Message{Body: body})
 }
 
-func (q *Jobs) submitAndRelease(ctx context.Context, body []byte, o client.ReleaseOptions) (*client.SubmittedJob, error) {
+func (q *Jobs) submitAndRelease(ctx context.Context, body []byte, o client.ReleaseOptions) (*client.Job, error) {
 	job, err := q.submit(ctx, body)
 	if err != nil {
 		return nil, err

@@ -196,6 +196,12 @@ func TestCancel(t *testing.T) {
 		}
 		in.wantGate(oldTable, bucketowner.StateOpen)
 	}
+
+	journal := httptest.NewRecorder()
+	in.objects.ServeHTTP(journal, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/"+bucket+"/restores/latest.json", nil))
+	if !strings.Contains(journal.Body.String(), `"state":"canceled"`) {
+		t.Errorf("the journal is %s, want the stored spelling of the state", journal.Body)
+	}
 }
 
 func TestCanceledRestoreIsNotSwitchedByItsCommand(t *testing.T) {

@@ -16,7 +16,8 @@ func ByArguments(use, short string, others ...*cobra.Command) *cobra.Command {
 	}}
 }
 
-// UnknownCommand returns a usage error that suggests commands of the same name in other groups, or else a similar name.
+// UnknownCommand returns a usage error that suggests the subcommand with word in its SuggestFor, or else commands of the same name in
+// other groups, or else a similar name.
 func UnknownCommand(c *cobra.Command, word string) error {
 	if MayContainPassword(word) {
 		return exit.Usagef("unknown command for %q, not shown because it may contain a password", c.CommandPath())
@@ -33,6 +34,9 @@ func UnknownCommand(c *cobra.Command, word string) error {
 	slices.SortStableFunc(suggestions, func(a, b string) int { return rank(b) - rank(a) }) // topic and subscription first
 	if near := c.SuggestionsFor(word); len(suggestions) == 0 && len(near) > 0 {
 		suggestions = near[:1]
+	}
+	if i := slices.IndexFunc(c.Commands(), func(sub *cobra.Command) bool { return slices.Contains(sub.SuggestFor, word) }); i >= 0 {
+		suggestions = []string{c.Commands()[i].CommandPath()}
 	}
 	hint := ""
 	if len(suggestions) > 0 {

@@ -37,22 +37,22 @@ func JobCommand(env *app.Env) *cobra.Command {
 	c := app.AsGroup(&cobra.Command{Use: "job", Aliases: []string{"jobs"}, Short: "Submit, follow or cancel a job, or work on one by its reference"})
 	c.Long = c.Short + `.
 
-The sender of a job uses submit, status, result, cancel and redrive. They take the name of a job queue and the job's ID.
+The sender of a job uses submit, status, result, cancel and retry. They take the name of a job queue and the job's ID.
 
 The other commands are for whoever runs a job, and take its reference. A handler of an asynchronous trigger can hand that to another
 process, such as a container. They need the right to consume, or under IAM to settle.
 
-"retry" reports that a running attempt has failed, and "redrive" gives new attempts to a job that has used them up.
+"fail" ends a running attempt, and "retry" gives new attempts to a job that has used them up.
 To list the running jobs, use: spillway pending list TOPIC SUBSCRIPTION`
-	c.AddCommand(jobSubmit(env), jobStatus(env), jobResult(env), jobCancel(env), jobRedrive(env))
-	c.AddCommand(jobBody(env), jobURL(env), jobProgress(env), jobAck(env), jobRetry(env), jobDeadLetter(env), jobExtend(env), jobStart(env))
+	c.AddCommand(jobSubmit(env), jobStatus(env), jobResult(env), jobCancel(env), jobRetry(env))
+	c.AddCommand(jobBody(env), jobURL(env), jobProgress(env), jobAck(env), jobFail(env), jobDeadLetter(env), jobExtend(env), jobStart(env))
 	return c
 }
 
 func jobAck(env *app.Env) *cobra.Command {
 	var f resultFlags
 	var c *cobra.Command
-	c = untimedJobCommand(env, "ack", "Acknowledge a job that has succeeded", "", func(ctx context.Context, s *app.Connection, job client.Job) error {
+	c = untimedJobCommand(env, "ack", "Acknowledge a job that has succeeded", "", func(ctx context.Context, s *app.Connection, job client.JobReference) error {
 		ack := func(ctx context.Context) error { return explainLoss(s.Client.AckJob(ctx, job), jobIsGone) }
 		done := "the job has ended, by this ack or before it" // the server cannot tell which without a result
 		if f.given {
@@ -80,16 +80,16 @@ One with a result succeeds only if the job has that result.`
 	return c
 }
 
-func jobRetry(env *app.Env) *cobra.Command {
+func jobFail(env *app.Env) *cobra.Command {
 	var o client.ReleaseOptions
 	var delay units.Duration
-	c := jobCommand(env, "retry", "Report that a job has failed, so that it is retried", jobIsGone,
-		func(ctx context.Context, s *app.Connection, job client.Job) error {
-			return env.NotifyOnSuccess(s.Client.RetryJob(ctx, job, o), "released the job")
+	c := jobCommand(env, "fail", "End a job's running attempt as a failure", jobIsGone,
+		func(ctx context.Context, s *app.Connection, job client.JobReference) error {
+			return env.NotifyOnSuccess(s.Client.FailJob(ctx, job, o), "released the job")
 		})
 	c.Aliases = []string{"nack", "release"} // otherwise "ack" would be suggested for the first
-	c.Long += "\nA job that fails on its last delivery becomes a dead letter. To run such a job again, use: spillway job redrive QUEUE ID"
-	c.Example = `  spillway job retry --reason "out of memory" --delay 5m`
+	c.Long += "\nThe job runs again, unless that was its last attempt: it then becomes a dead letter. To give it new attempts, use: spillway job retry QUEUE ID"
+	c.Example = `  spillway job fail --reason "out of memory" --delay 5m`
 	c.Flags().Var(&delay, "delay", "how long the message waits, up to 366d (default: the backoff)")
 	c.Flags().StringVar(&o.Reason, "reason", "", "`text` that says why the job has failed")
 	c.Flags().BoolVar(&o.Uncounted, "uncounted", false, "do not count this delivery, for example because the machine is shutting down")
@@ -100,7 +100,7 @@ func jobRetry(env *app.Env) *cobra.Command {
 func jobDeadLetter(env *app.Env) *cobra.Command {
 	var reason string
 	c := jobCommand(env, "dead-letter", "Move a job that can never succeed to the dead-letter topic", jobIsGone,
-		func(ctx context.Context, s *app.Connection, job client.Job) error {
+		func(ctx context.Context, s *app.Connection, job client.JobReference) error {
 			return env.NotifyOnSuccess(s.Client.DeadLetterJob(ctx, job, reason), "moved the job to the dead-letter topic")
 		})
 	c.Long += "\nIf the subscription has no dead-letter topic, the command fails and the job stays unsettled."
@@ -111,7 +111,7 @@ func jobDeadLetter(env *app.Env) *cobra.Command {
 
 func jobExtend(env *app.Env) *cobra.Command {
 	var timeout units.Duration
-	c := jobCommand(env, "extend", "Give a job more time", jobIsGone, func(ctx context.Context, s *app.Connection, job client.Job) error {
+	c := jobCommand(env, "extend", "Give a job more time", jobIsGone, func(ctx context.Context, s *app.Connection, job client.JobReference) error {
 		err := s.Client.ExtendJob(ctx, job, timeout.D)
 		if errors.Is(err, client.ErrJobCancelled) {
 			return stopCancelledJob(env)
@@ -126,7 +126,7 @@ func jobExtend(env *app.Env) *cobra.Command {
 func jobStart(env *app.Env) *cobra.Command {
 	var timeout units.Duration
 	c := jobCommand(env, "start", "Start the job of an event, and print its new receipt", "the event is a duplicate or came too late, so do not run its job",
-		func(ctx context.Context, s *app.Connection, job client.Job) error {
+		func(ctx context.Context, s *app.Connection, job client.JobReference) error {
 			started, err := s.Client.StartJob(ctx, job, timeout.D)
 			if err != nil {
 				return err
@@ -156,14 +156,14 @@ func addJobTimeout(c *cobra.Command, timeout *units.Duration) {
 }
 
 // jobCommand returns a command that acts on one job. lost is its message if the receipt no longer holds the job.
-func jobCommand(env *app.Env, name, short, lost string, do func(context.Context, *app.Connection, client.Job) error) *cobra.Command {
-	return untimedJobCommand(env, name, short, lost, func(ctx context.Context, s *app.Connection, job client.Job) error {
+func jobCommand(env *app.Env, name, short, lost string, do func(context.Context, *app.Connection, client.JobReference) error) *cobra.Command {
+	return untimedJobCommand(env, name, short, lost, func(ctx context.Context, s *app.Connection, job client.JobReference) error {
 		return env.Request(ctx, s, func(ctx context.Context) error { return do(ctx, s, job) })
 	})
 }
 
 // untimedJobCommand is jobCommand without a deadline or retries. If lost is empty, the server's message stays.
-func untimedJobCommand(env *app.Env, name, short, lost string, do func(context.Context, *app.Connection, client.Job) error) *cobra.Command {
+func untimedJobCommand(env *app.Env, name, short, lost string, do func(context.Context, *app.Connection, client.JobReference) error) *cobra.Command {
 	c := env.ConnectedCommand(name+" [TOPIC] [SUBSCRIPTION] [RECEIPT]", short, func(ctx context.Context, s *app.Connection, args []string) error {
 		job, err := readJob(env, args)
 		if err != nil {
@@ -184,9 +184,9 @@ func explainLoss(err error, lost string) error {
 }
 
 // readJob returns the job that the arguments select. Its errors do not quote a receipt.
-func readJob(env *app.Env, args []string) (job client.Job, _ error) {
+func readJob(env *app.Env, args []string) (job client.JobReference, _ error) {
 	if len(args) == 2 && app.Getenv(env.LookupEnv, envReceipt) == "" && isJobID(args[1]) {
-		return job, exit.Usagef("this command takes the reference of a running job, and not an ID; to run a failed job again, use: spillway job redrive %s %s",
+		return job, exit.Usagef("this command takes the reference of a running job, and not an ID; to run a failed job again, use: spillway job retry %s %s",
 			render.ShellQuote(args[0]), args[1])
 	}
 	if len(args) >= 2 {

@@ -14,7 +14,7 @@ import (
 func jobBody(env *app.Env) *cobra.Command {
 	var path string
 	c := untimedJobCommand(env, "body", "Write the body of a job to standard output or a file", jobIsGone,
-		func(ctx context.Context, s *app.Connection, job client.Job) error {
+		func(ctx context.Context, s *app.Connection, job client.JobReference) error {
 			var m *client.Received
 			err := env.RetryWithTimeout(ctx, s, false, func(ctx context.Context) (err error) {
 				m, err = s.Client.ReadJob(ctx, job)
@@ -44,7 +44,7 @@ func jobBody(env *app.Env) *cobra.Command {
 }
 
 func jobURL(env *app.Env) *cobra.Command {
-	c := jobCommand(env, "url", "Print a fresh URL of a job's uploaded body", jobIsGone, func(ctx context.Context, s *app.Connection, job client.Job) error {
+	c := jobCommand(env, "url", "Print a fresh URL of a job's uploaded body", jobIsGone, func(ctx context.Context, s *app.Connection, job client.JobReference) error {
 		m, err := s.Client.ReadJob(ctx, job)
 		if err != nil {
 			return err

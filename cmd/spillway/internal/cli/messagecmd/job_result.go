@@ -47,7 +47,7 @@ func (f *resultFlags) parse(c *cobra.Command, args []string) (err error) {
 }
 
 // prepare reads the result, and uploads it if it is large.
-func (f *resultFlags) prepare(ctx context.Context, env *app.Env, s *app.Connection, job client.Job) (client.JobResult, error) {
+func (f *resultFlags) prepare(ctx context.Context, env *app.Env, s *app.Connection, job client.JobReference) (client.JobResult, error) {
 	if f.file == "" {
 		return s.Client.PrepareResult(ctx, job, strings.NewReader(f.text), int64(len(f.text)), f.headers)
 	}

@@ -5,9 +5,12 @@ package messagecmd
 import (
 	"context"
 	"encoding/base64"
+	"errors"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
@@ -19,7 +22,7 @@ import (
 )
 
 // submittedJobCommand returns a command that sends one request about the job that its arguments name.
-func submittedJobCommand(env *app.Env, name, short string, do func(context.Context, *app.Connection, *client.SubmittedJob) error) *cobra.Command {
+func submittedJobCommand(env *app.Env, name, short string, do func(context.Context, *app.Connection, *client.Job) error) *cobra.Command {
 	c := env.APICommand(name+" QUEUE ID", short, func(ctx context.Context, s *app.Connection, args []string) error {
 		q, err := s.Client.ExistingJobQueue(ctx, args[0])
 		if err != nil {
@@ -33,7 +36,7 @@ func submittedJobCommand(env *app.Env, name, short string, do func(context.Conte
 
 func jobStatus(env *app.Env) *cobra.Command {
 	c := submittedJobCommand(env, "status", "Show how a job of a job queue is doing",
-		func(ctx context.Context, s *app.Connection, job *client.SubmittedJob) error {
+		func(ctx context.Context, s *app.Connection, job *client.Job) error {
 			status, err := job.Status(ctx)
 			if err != nil {
 				return err
@@ -119,7 +122,7 @@ cancelled, and 3 if its outcome is unknown or no longer kept.`
 
 func jobCancel(env *app.Env) *cobra.Command {
 	c := submittedJobCommand(env, "cancel", "Cancel a job of a job queue, whether it is waiting or running",
-		func(ctx context.Context, s *app.Connection, job *client.SubmittedJob) error {
+		func(ctx context.Context, s *app.Connection, job *client.Job) error {
 			out, err := job.Cancel(ctx)
 			switch {
 			case err != nil:
@@ -135,22 +138,46 @@ func jobCancel(env *app.Env) *cobra.Command {
 	return c
 }
 
-func jobRedrive(env *app.Env) *cobra.Command {
-	c := submittedJobCommand(env, "redrive", "Give a failed job of a job queue new attempts",
-		func(ctx context.Context, s *app.Connection, job *client.SubmittedJob) error {
+func jobRetry(env *app.Env) *cobra.Command {
+	c := submittedJobCommand(env, "retry", "Give a failed job of a job queue new attempts",
+		func(ctx context.Context, s *app.Connection, job *client.Job) error {
 			out, err := job.Retry(ctx)
 			switch {
 			case err != nil:
 				return err
 			case !out.Retried:
-				return refusedChange(env, s, out, "job %s was not redriven, because it is no dead letter: its state is %s", job.ID, out.State)
+				return refusedChange(env, s, out, "job %s was not retried, because it is no dead letter: its state is %s", job.ID, out.State)
 			}
 			return s.PrintLine(out, "job %s is queued again", job.ID)
 		})
 	c.Long = c.Short + `.
 
-The job keeps its ID. The exit code is 4 if it is no dead letter. To redrive many jobs, use: spillway redrive QUEUE.dead`
+The job keeps its ID. The exit code is 4 if it is no dead letter. To retry many jobs, use: spillway redrive QUEUE.dead
+To end a running attempt, use: spillway job fail`
+	c.SuggestFor = []string{"redrive"}
+	refuseReference(c)
 	return c
+}
+
+// refuseReference makes `job retry` name `job fail` if it gets that command's arguments or flags. It quotes no argument, because
+// one may be a receipt.
+func refuseReference(c *cobra.Command) {
+	refusal := func() error {
+		return exit.Usagef("this command takes QUEUE and the ID of a failed job; to end a running attempt by its reference, use: spillway job fail")
+	}
+	checkArgs := c.Args
+	c.Args = func(c *cobra.Command, args []string) error {
+		if len(args) != 2 || !isJobID(args[1]) {
+			return refusal()
+		}
+		return checkArgs(c, args)
+	}
+	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
+		if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && slices.Contains([]string{"delay", "reason", "uncounted"}, unknown.GetSpecifiedName()) {
+			return refusal()
+		}
+		return c.Parent().FlagErrorFunc()(c, err)
+	})
 }
 
 // refusedChange reports a request that has changed nothing because of the job's state.

@@ -61,7 +61,7 @@ func (c *Command) handle(ctx context.Context, m *client.Received, stdin io.Reade
 	var j *job
 	if m.InJobQueue() {
 		j = &job{
-			reference: client.Job{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}, checkpoint: string(m.LastProgress()),
+			reference: client.JobReference{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}, checkpoint: string(m.LastProgress()),
 			report: func(value json.RawMessage) error { return m.Progress(value) }, interval: workerProgressInterval,
 		}
 	}

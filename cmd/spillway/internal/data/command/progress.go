@@ -34,7 +34,7 @@ const (
 
 // job is a job of a job queue, for which a command runs.
 type job struct {
-	reference  client.Job
+	reference  client.JobReference
 	checkpoint string
 	// report is called with each new value in the progress file, which is read at this interval. An error repeats the call.
 	report   func(value json.RawMessage) error

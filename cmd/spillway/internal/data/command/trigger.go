@@ -67,7 +67,7 @@ func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader
 // jobOfTrigger returns the job of a batch's only message.
 func (c *Command) jobOfTrigger(ctx context.Context, b *trigger.Batch) *job {
 	m := &b.Messages[0]
-	j := &job{reference: client.Job{Topic: b.Topic, Subscription: b.Subscription, Receipt: m.Receipt.String()}, interval: triggerProgressInterval}
+	j := &job{reference: client.JobReference{Topic: b.Topic, Subscription: b.Subscription, Receipt: m.Receipt.String()}, interval: triggerProgressInterval}
 	j.checkpoint, _ = m.Headers.Get(queue.HeaderProgress)
 	j.report = func(value json.RawMessage) error {
 		// A command that was interrupted needs its checkpoint most.

@@ -416,7 +416,7 @@ class AsyncClient(BaseClient):
         """
         await (send_ack(self, job, {}) if result is None else ack_with_result(self, job, result))
 
-    async def retry_job(self, job: JobReference, *, delay: float | timedelta | None = None, reason: str = "") -> None:
+    async def fail_job(self, job: JobReference, *, delay: float | timedelta | None = None, reason: str = "") -> None:
         """Fails a job's attempt. It is retried after `delay`, or by default after the subscription's backoff."""
         seconds = None if delay is None else validate_seconds("delay", delay)
         await job_request(self, job, "release", Release(seconds, safe_reason(reason)).fields())
@@ -573,7 +573,7 @@ class Client(BaseClient):
     list_triggers = blocking(AsyncClient.list_triggers)
     read_job = blocking(AsyncClient.read_job)
     ack_job = blocking(AsyncClient.ack_job)
-    retry_job = blocking(AsyncClient.retry_job)
+    fail_job = blocking(AsyncClient.fail_job)
     dead_letter_job = blocking(AsyncClient.dead_letter_job)
     extend_job = blocking(AsyncClient.extend_job)
     report_progress = blocking(AsyncClient.report_progress)
