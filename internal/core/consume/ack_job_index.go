@@ -10,23 +10,35 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file adds acks to the job index (docs/internals/results.md#lookups).
+// This file adds acks to the job index and the totals (docs/internals/results.md#ending-jobs).
 
-// indexer supplies the records which say that the jobs of a job queue have succeeded without a result.
-type indexer struct{}
+// recorder supplies the writes that say how the messages of an ack have ended.
+type recorder struct{}
 
-func (indexer) Supply(ctx context.Context, t *Transaction) error {
-	if t.Indexed || t.Removed+t.DeadLettered > 0 {
-		return nil
-	}
+func (recorder) Supply(ctx context.Context, t *Transaction) (err error) {
 	s := t.attempt.planned[0].set.s
+	succeeded := record.Ending{How: record.EndAcknowledged, Segment: t.Segment, Count: rangeset.Len(t.Offsets) - t.Removed - t.DeadLettered}
+	if t.Subscription.Policy().IndexesAcks && !t.Indexed && t.Removed+t.DeadLettered == 0 {
+		if succeeded.Jobs, err = s.describeJobs(ctx, t); err != nil {
+			return err
+		}
+	}
+	failed := record.Ending{How: record.EndDeadLettered, Count: t.DeadLettered}
+	t.Ops = append(t.Ops, record.EndJobs(t.Subscription, t.Record, s.Clock.Millis(), s.IDs, succeeded, failed)...)
+	if len(succeeded.Jobs) > 0 && len(t.Ops) > maxIndexedOps {
+		return queue.TooLarge("transaction", maxIndexedOps, int64(len(t.Ops)))
+	}
+	return nil
+}
+
+func (s *Service) describeJobs(ctx context.Context, t *Transaction) ([]record.IndexedJob, error) {
 	attempts, err := t.Attempts(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	view, _, err := t.Topic.ViewFor(ctx, t.Subscription)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	ids := make([]queue.MessageID, 0, rangeset.Len(t.Offsets))
 	for _, r := range t.Offsets {
@@ -37,22 +49,15 @@ func (indexer) Supply(ctx context.Context, t *Transaction) error {
 	jobs := make([]record.IndexedJob, len(ids))
 	for i, msg := range s.Views.NewLocator(view).ReadMetadata(ctx, ids) {
 		if queue.Retryable(msg.Err) { // a damaged message must not keep its job from ending
-			return msg.Err
+			return nil, msg.Err
 		}
-		offset := ids[i].Offset
-		jobs[i] = record.IndexedJob{Position: uint64(offset), JobDetails: record.JobDetails{Key: string(msg.Key), Attempts: attempts[offset]}}
+		jobs[i] = msg.Job(ids[i].Offset, attempts[ids[i].Offset])
 	}
-	index := record.NewResultIndex(t.Subscription, t.Segment, s.Clock.Millis())
-	index.Outcome = record.JobsAcknowledged
-	t.Ops = append(t.Ops, index.Puts(jobs, s.IDs)...)
-	if len(t.Ops) > maxIndexedOps {
-		return queue.TooLarge("transaction", maxIndexedOps, int64(len(t.Ops)))
-	}
-	return nil
+	return jobs, nil
 }
 
-// maxIndexedOps leaves room in a transaction for the update, the counter and the index of the leaves.
-const maxIndexedOps = meta.MaxTransactOps - 10
+// maxIndexedOps leaves room in a transaction for the update and the index of the leaves.
+const maxIndexedOps = meta.MaxTransactOps - 9
 
 // Attempts returns the number of the delivery of each message. It reads the cursor record, unless the update was planned from that
 // or the cache has the claim, whose number never changes. A claim that the record lacks has no number, and fails the update.

@@ -60,7 +60,7 @@ func (a action) ackAlone() settleFunc {
 	}
 }
 
-// suppliers returns those of an action. The indexer and the counter come last, because they read the outcomes that the others set.
+// suppliers returns those of an action. The recorder comes last, because it reads the outcomes that the other sets.
 func (a action) suppliers(sub *record.Subscription) (all []Supplier) {
 	if a.alreadyRecorded {
 		return nil
@@ -68,23 +68,10 @@ func (a action) suppliers(sub *record.Subscription) (all []Supplier) {
 	if a.supplier != nil {
 		all = append(all, a.supplier)
 	}
-	if a.effect == finishes && sub.JobQueue && sub.ResultLookup > 0 {
-		all = append(all, indexer{})
-	}
-	if a.effect == finishes && sub.Policy().CountsOutcomes {
-		all = append(all, counter{})
+	if policy := sub.Policy(); a.effect == finishes && (policy.CountsOutcomes || policy.IndexesAcks) {
+		all = append(all, recorder{})
 	}
 	return all
-}
-
-// counter supplies the write that adds an ack to its subscription's totals (docs/internals/results.md#totals-and-the-announcement).
-type counter struct{}
-
-func (counter) Supply(_ context.Context, t *Transaction) error {
-	succeeded := rangeset.Len(t.Offsets) - t.Removed - t.DeadLettered
-	counts := record.JobCounts{Succeeded: uint64(succeeded), DeadLettered: uint64(t.DeadLettered)}
-	t.Ops = append(t.Ops, t.Subscription.CountJobs(t.Record, counts)...)
-	return nil
 }
 
 // discard makes the messages of an ack count as removed.

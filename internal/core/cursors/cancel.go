@@ -317,7 +317,7 @@ func (c *blockCancel) confirm(ctx context.Context, cur *record.Cursor, jobs []*J
 		next.Confirmed.Add(job.Offset)
 	}
 	messages := s.Views.NewLocator(c.at.Map).ReadMetadata(ctx, ids)
-	ops := append([]meta.Op{c.putMarks(&next)}, sub.CountJobs(next.Key(), record.JobCounts{Cancelled: uint64(len(jobs))})...)
+	endings := make([]record.Ending, len(jobs))
 	now, update, after := s.Clock.Millis(), EmptyUpdate(cur), cur
 	for i, job := range jobs {
 		step, attempts := planCancel(after, job, now)
@@ -326,8 +326,12 @@ func (c *blockCancel) confirm(ctx context.Context, cur *record.Cursor, jobs []*J
 			return cmp.Or(err, messages[i].Err)
 		}
 		update.Append(&step)
-		ops = append(ops, record.PutCancelledJob(c.at.Map.Topic, sub, ids[i], record.JobDetails{Key: string(messages[i].Key), Attempts: attempts}, now, s.IDs))
+		endings[i] = record.Ending{
+			How: record.EndCancelled, Segment: c.at.Segment.ID, Jobs: []record.IndexedJob{messages[i].Job(job.Offset, attempts)}, Count: 1,
+			Keep: c.at.Map.Topic.Config.DedupWindow, // the record also frees the job's dedup ID
+		}
 	}
+	ops := append([]meta.Op{c.putMarks(&next)}, record.EndJobs(sub, next.Key(), now, s.IDs, endings...)...)
 
 	err := c.commit(ctx, cur, update, ops)
 	for _, job := range jobs {

@@ -19,6 +19,11 @@ type Metadata struct {
 	Err error
 }
 
+// Job describes the message for the job index.
+func (m *Metadata) Job(offset queue.Offset, attempts uint32) record.IndexedJob {
+	return record.IndexedJob{Position: uint64(offset), JobDetails: record.JobDetails{Key: string(m.Key), Attempts: attempts}}
+}
+
 // FirstJobID returns the ID that a retried job had before its first retry, or "" if the ref is no retried job.
 func FirstJobID(ref *record.Ref) string { return batch.Headers(ref.Headers).FirstJobID(ref.Visible) }
 

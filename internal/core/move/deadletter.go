@@ -52,7 +52,6 @@ func (s *Mover) CommitDeadLetters(
 		return nil, err
 	}
 	at := s.Clock.Millis()
-	counts := from.Subscription.CountJobs(markDone.Target(), record.JobCounts{DeadLettered: uint64(len(msgs))})
 	unknown := false // whether an earlier attempt may have moved the messages
 	retry := backoff.Retry{Limit: cursors.MaxAttempts, Delay: backoff.Cursor, WaitAfterLast: true}
 	for range retry.Attempts(ctx) {
@@ -60,9 +59,9 @@ func (s *Mover) CommitDeadLetters(
 		if appends, keepBytes, err = s.Ops(ctx, from, msgs, dead, at); err != nil {
 			return nil, err
 		}
-		ops := slices.Concat([]meta.Op{markDone}, appends, keepBytes, extra, counts)
+		ops := slices.Concat([]meta.Op{markDone}, appends, keepBytes, extra)
 		ops = append(ops, OwnershipChecks(msgs, ops)...)
-		ops = append(ops, s.indexDeadLetters(from, msgs, dead, at)...)
+		ops = append(ops, s.endAsDeadLetters(from, markDone.Target(), msgs, dead, at)...)
 		var guards []meta.Op
 		if guards, err = s.CancelGuards(ctx, from, msgs); err != nil {
 			return nil, queue.Unsure(err, unknown)

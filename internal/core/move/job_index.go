@@ -9,21 +9,16 @@ import (
 
 // This file records moves for lookups (docs/internals/results.md#lookups). Its functions take messages for which Ops has been called.
 
-// indexDeadLetters returns the ops that say why and where messages were dead-lettered. There are none for a subscription without
-// lookups.
-func (s *Mover) indexDeadLetters(from Source, msgs []Message, to *catalog.Map, at queue.Millis) []meta.Op {
-	if from.Subscription.ResultLookup == 0 {
-		return nil
-	}
+// endAsDeadLetters returns the ops that count dead letters, and say why and where they were moved.
+func (s *Mover) endAsDeadLetters(from Source, guard meta.Key, msgs []Message, to *catalog.Map, at queue.Millis) []meta.Op {
 	jobs := make([]record.IndexedJob, len(msgs))
 	for i := range msgs {
 		msg := &msgs[i]
 		details := record.JobDetails{Key: string(msg.key), Attempts: msg.attempts, Reason: msg.reason}
 		jobs[i] = record.IndexedJob{Position: uint64(msg.Offset), Ref: msg.appended, JobDetails: details}
 	}
-	index := record.NewResultIndex(from.Subscription, from.Segment.ID, s.Clock.Millis())
-	index.Outcome, index.DeadLetterTopic, index.Committed = record.JobsDeadLettered, to.ID(), at
-	return index.Puts(jobs, s.IDs)
+	failed := record.Ending{How: record.EndDeadLettered, Segment: from.Segment.ID, Jobs: jobs, Count: len(jobs), DeadLetterTopic: to.ID(), Committed: at}
+	return record.EndJobs(from.Subscription, guard, s.Clock.Millis(), s.IDs, failed)
 }
 
 // FailedJob is the job of a dead letter, in a subscription with lookups.
@@ -40,19 +35,14 @@ func (s *Mover) IndexRedrives(msgs []Message, to *catalog.Map, at queue.Millis) 
 	now, seen := s.Clock.Millis(), make(map[meta.Key]bool)
 	for i := len(msgs) - 1; i >= 0; i-- { // after a seek, a job can have several dead letters, of which the last counts
 		job := msgs[i].Continues
-		if job == nil {
+		if job == nil || seen[record.RedriveIndexKey(job.Subscription, job.ID)] {
 			continue
 		}
-		sub := job.Subscription
-		index := &record.JobIndex{
-			JobIndexID: record.RedriveIndexID(sub, job.ID.Segment), Pivot: uint64(job.ID.Offset), Round: sub.ID,
-			Written: now, Expires: now.Add(sub.ForwardingLifetime(to.Topic)), Committed: at, Failed: msgs[i].Loc.Ref.VisibleAt(),
-			Refs: []record.IndexedRef{msgs[i].appended}, Runs: []record.JobRun{{Position: uint64(job.ID.Offset), Count: 1}},
-		}
-		if !seen[index.Key()] {
-			seen[index.Key()] = true
-			puts = append(puts, meta.Put{Record: index, If: job.If, Version: job.Version})
-		}
+		seen[record.RedriveIndexKey(job.Subscription, job.ID)] = true
+		puts = append(puts, record.EndJobs(job.Subscription, meta.Key{}, now, s.IDs, record.Ending{
+			How: record.EndRetried, Segment: job.ID.Segment, Jobs: []record.IndexedJob{{Position: uint64(job.ID.Offset), Ref: msgs[i].appended}},
+			Keep: job.Subscription.ForwardingLifetime(to.Topic), Committed: at, Failed: msgs[i].Loc.Ref.VisibleAt(), If: job.If, Version: job.Version,
+		})...)
 	}
 	return record.WithUnlocatedJobs(puts, to.ID(), s.IDs)
 }

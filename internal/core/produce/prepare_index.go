@@ -38,7 +38,7 @@ func (b *Prepared) indexOps(writes []segmentWrite) []meta.Op {
 			}
 		}
 	}
-	index := record.NewResultIndex(b.jobs.sub, b.jobs.segment, b.attempt.Clock.Millis())
-	index.Destination, index.Committed = b.Topic().ID(), b.plan.created
-	return index.Puts(jobs, b.attempt.IDs)
+	stored := record.Ending{How: record.EndResultStored, Segment: b.jobs.segment, Jobs: jobs, Committed: b.plan.created}
+	sub := b.jobs.sub.Bind(record.RoleResult, b.Topic().ID(), b.jobs.sub.ResultTopic) // the topic may have been created again
+	return record.EndJobs(sub, meta.Key{}, b.attempt.Clock.Millis(), b.attempt.IDs, stored)
 }

@@ -153,7 +153,7 @@ func TestStoreCallsInABacklogOfAMillion(t *testing.T) {
 		for _, off := range []queue.Offset{20_005, 500_005, 900_005} {
 			r := f.record()
 			const lookup = "get; query; get all; get; get; query; get object; "
-			const want = lookup + "get; put cancel marks; get all; transact (put cancel marks, add jobs, put job index)"
+			const want = lookup + "get; put cancel marks; get all; transact (put cancel marks, put job index, add jobs)"
 			r.wantCalls(fmt.Sprint("a cancel at ", off), want, func() { r.cancel(queue.MessageID{Segment: seg, Offset: off}.String()) })
 		}
 	})

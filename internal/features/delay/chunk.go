@@ -131,7 +131,7 @@ func (p *promotion) take(c *chunk, w duePart) bool {
 		indexOps = 0
 	}
 	fit := c.countFitting(w.entry, runs, indexOps)
-	drops := p.indexRuns(w.entry, expired, c.jobIndexLifetime, record.JobsDropped)
+	drops := p.indexRuns(w.entry, expired, c.jobIndexLifetime, record.EndDropped)
 	room := meta.MaxTransactOps - c.size() - indexOps
 	if (fit < len(runs) || len(drops) > room) && c.parts > 0 || room < 0 {
 		return false
@@ -141,7 +141,7 @@ func (p *promotion) take(c *chunk, w duePart) bool {
 	for _, r := range runs[:fit] {
 		c.add(w.entry, r, p.now)
 	}
-	c.jobIndex = append(c.jobIndex, p.indexRuns(w.entry, runs[:fit], c.jobIndexLifetime, record.JobsAppended)...)
+	c.jobIndex = append(c.jobIndex, p.indexRuns(w.entry, runs[:fit], c.jobIndexLifetime, record.EndPromoted)...)
 	if fit < len(runs) || !w.isLast() {
 		c.shortened, c.taken = w.dueEntry, append(c.taken, runs[:fit]...)
 		return fit == len(runs)

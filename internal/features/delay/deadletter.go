@@ -123,16 +123,17 @@ func (v *deadLetterMover) nextChunk(w *dueEntry) *chunk {
 	}
 	c.ops = append(c.ops, record.PutGarbage(v.now, s.IDs, c.dropped...))
 	if e.Ref.Expired(v.now) || v.topic.Topic.Purged(e) {
-		c.ops = append(c.ops, v.indexRuns(e, runs, indexLifetime(v.topic), record.JobsDropped)...)
+		c.ops = append(c.ops, v.indexRuns(e, runs, indexLifetime(v.topic), record.EndDropped)...)
 		return c
 	}
-	c.ops = append(c.ops, v.indexRuns(e, runs, indexLifetime(v.topic), record.JobsDeadLettered)...)
+	c.ops = append(c.ops, v.indexRuns(e, runs, indexLifetime(v.topic), record.EndDeadLettered)...)
 	for _, to := range v.targets {
 		id, total := record.RefID(s.IDs.Nonce()), uint32(len(runs))
 		held := &record.ObjectReference{Object: e.Ref.Object, Inline: e.Ref.Inline, ID: id.String(), Total: total, Created: v.now}
 		c.ops = append(c.ops, meta.Put{Record: held, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 		if sub := v.topic.Subscriptions[to.Subscription]; sub != nil {
-			c.ops = append(c.ops, sub.CountJobs(e.Key(), record.JobCounts{DelayedDeadLettered: uint64(total)})...)
+			failed := record.Ending{How: record.EndDeadLettered, Topic: e.Topic, Count: len(runs)}
+			c.ops = append(c.ops, record.EndJobs(sub, e.Key(), v.now, s.IDs, failed)...)
 		}
 		c.fenceEpoch = to.Topic.Topic.FenceEpoch
 		for _, r := range runs {

@@ -60,7 +60,7 @@ func indexLifetime(m *catalog.Map) (lifetime time.Duration) {
 
 // indexRuns returns the ops that record the promotion of runs of an entry, or another outcome. There is at most one
 // op for each range of adjacent runs.
-func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Duration, outcome record.JobOutcome) []meta.Op {
+func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Duration, how record.JobEnd) []meta.Op {
 	if lifetime == 0 {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Durat
 	var jobs []record.IndexedJob
 	for _, r := range runs {
 		var appended record.IndexedRef
-		if outcome == record.JobsAppended {
+		if how == record.EndPromoted {
 			ref := refOf(e, r.first, r.count)
 			appended = ref.In(r.segment.ID)
 		}
@@ -79,11 +79,8 @@ func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Durat
 			jobs = append(jobs, record.IndexedJob{Position: uint64(first.Index) + uint64(r.first+i), Ref: appended, Index: uint32(i)})
 		}
 	}
-	now := p.service.Clock.Millis()
-	index := &record.JobIndex{
-		JobIndexID: record.PromotionIndexID(e.Topic, first), Outcome: outcome, Written: now, Expires: now.Add(lifetime), Committed: p.now,
-	}
-	return index.Puts(jobs, p.service.IDs)
+	ending := record.Ending{How: how, Topic: e.Topic, Entry: first, Jobs: jobs, Keep: lifetime, Committed: p.now}
+	return record.EndJobs(nil, e.Key(), p.service.Clock.Millis(), p.service.IDs, ending)
 }
 
 // recordCancels returns the ops that tell lookups and totals about the removal of waiting messages.
@@ -98,30 +95,24 @@ func (s *Service) recordCancels(ctx context.Context, m *catalog.Map, messages []
 			jobQueue = sub
 		}
 	}
-	now, cancelled := s.Clock.Millis(), uint64(0)
-	for _, loc := range messages {
-		var details record.JobDetails
+	if longest == nil || len(messages) == 0 {
+		return nil, nil
+	}
+	now, endings := s.Clock.Millis(), make([]record.Ending, len(messages))
+	for i, loc := range messages {
+		id := *cmp.Or(loc.entry.Home, &queue.DelayedID{Visible: loc.entry.Visible, Entry: loc.entry.ID, Index: loc.index})
+		job := record.IndexedJob{Position: uint64(id.Index)}
+		endings[i] = record.Ending{How: record.EndCancelled, Topic: m.ID(), Entry: id, Keep: longest.ResultLookup}
 		if jobQueue != nil {
-			if details.Key, err = s.KeyOf(ctx, loc); err != nil {
+			if job.Key, err = s.KeyOf(ctx, loc); err != nil {
 				return nil, err
 			}
+			endings[i].Count = 1
 		}
-		if !loc.Expired(now) {
-			cancelled++
+		if loc.Expired(now) { // lookups have been saying so
+			endings[i].How = record.EndDropped
 		}
-		switch id := *cmp.Or(loc.entry.Home, &queue.DelayedID{Visible: loc.entry.Visible, Entry: loc.entry.ID, Index: loc.index}); {
-		case longest == nil:
-		case loc.Expired(now): // lookups have been saying so
-			index := &record.JobIndex{
-				JobIndexID: record.PromotionIndexID(m.ID(), id), Outcome: record.JobsDropped, Written: now, Expires: now.Add(longest.ResultLookup),
-			}
-			ops = append(ops, index.Puts([]record.IndexedJob{{Position: uint64(id.Index)}}, s.IDs)...)
-		default:
-			ops = append(ops, record.PutCancelledDelayedJob(longest, id, details, now, s.IDs))
-		}
+		endings[i].Jobs = []record.IndexedJob{job}
 	}
-	if jobQueue != nil && cancelled > 0 {
-		ops = append(ops, jobQueue.CountJobs(messages[0].entry.Key(), record.JobCounts{DelayedCancelled: cancelled})...)
-	}
-	return ops, nil
+	return record.EndJobs(cmp.Or(jobQueue, longest), messages[0].entry.Key(), now, s.IDs, endings...), nil
 }

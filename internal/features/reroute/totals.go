@@ -18,17 +18,17 @@ const maxCountingSubscriptions = 16
 func countRedrives(from move.Source, msgs []move.Message, to *catalog.Map) (ops []meta.Op) {
 	for _, name := range slices.Sorted(maps.Keys(to.Subscriptions)) {
 		sub := to.Subscriptions[name]
-		var counts record.JobCounts
+		foreign, retried := record.Ending{How: record.EndForeign}, record.Ending{How: record.EndRetried}
 		for i := range msgs {
 			switch msg := &msgs[i]; {
 			case msg.TargetSubscription != "" && msg.TargetSubscription != name:
-				counts.Foreign++
+				foreign.Count++
 			case sub.JobQueue && msg.Continues != nil && msg.Continues.Subscription.Name == name && failedInRound(msg, sub):
-				counts.Retried++
+				retried.Count++
 			}
 		}
-		if len(ops) < maxCountingSubscriptions || counts.Retried > 0 {
-			ops = append(ops, sub.CountJobs(from.Cursor, counts)...)
+		if len(ops) < maxCountingSubscriptions || retried.Count > 0 {
+			ops = append(ops, record.EndJobs(sub, from.Cursor, 0, nil, foreign, retried)...)
 		}
 	}
 	return ops

@@ -188,34 +188,9 @@ func (id JobIndexID) Keys(position uint64) []meta.Key {
 	return keys
 }
 
-// NewResultIndex returns the fields that all records of one transaction of a subscription share, for Puts.
-func NewResultIndex(sub *Subscription, segment queue.SegmentID, now queue.Millis) *JobIndex {
-	return &JobIndex{
-		JobIndexID: ResultIndexID(sub, segment), Round: sub.ID, Destination: sub.ResultBinding.ID,
-		Written: now, Expires: now.Add(sub.ResultLookup),
-	}
-}
-
-// CancelledJobKey returns the key that PutCancelledJob writes. Another outcome of the job or of a neighbor may be there instead.
+// CancelledJobKey returns the key of a job's cancel, which is an Ending of its own. Another outcome of the job or of a neighbor may be there instead.
 func CancelledJobKey(sub *Subscription, job queue.MessageID) meta.Key {
 	return ResultIndexID(sub, job.Segment).key(uint64(job.Offset))
-}
-
-// PutCancelledJob returns the unconditional op that records the cancellation of a job. It must be in the one transaction that ends the job.
-// The record also frees the job's dedup ID, so it lasts at least for the topic's dedup window.
-func PutCancelledJob(topic *Topic, sub *Subscription, id queue.MessageID, details JobDetails, now queue.Millis, ids *queue.IDs) meta.Op {
-	index := NewResultIndex(sub, id.Segment, now)
-	index.Outcome, index.Expires = JobsCancelled, max(index.Expires, now.Add(topic.Config.DedupWindow))
-	return index.Puts([]IndexedJob{{Position: uint64(id.Offset), JobDetails: details}}, ids)[0]
-}
-
-// PutCancelledDelayedJob is PutCancelledJob for a job that is still delayed. id is the one that its send returned, whatever the edits since.
-func PutCancelledDelayedJob(sub *Subscription, id queue.DelayedID, details JobDetails, now queue.Millis, ids *queue.IDs) meta.Op {
-	index := &JobIndex{
-		JobIndexID: PromotionIndexID(sub.Topic, id), Destination: sub.ResultBinding.ID, Outcome: JobsCancelled,
-		Written: now, Expires: now.Add(sub.ResultLookup),
-	}
-	return index.Puts([]IndexedJob{{Position: uint64(id.Index), JobDetails: details}}, ids)[0]
 }
 
 // unlimitedJobAge stands in for the retention age of a topic that has none.
@@ -245,17 +220,6 @@ type IndexedJob struct {
 	Ref      IndexedRef
 	Index    uint32
 	JobDetails
-}
-
-// Puts returns the ops that add jobs with distinct positions to an index. x has the fields that the records share. There is at
-// most one op for each range of consecutive positions, unless a range of a result index has more than 256, or very large details.
-// It reorders jobs.
-func (x *JobIndex) Puts(jobs []IndexedJob, ids *queue.IDs) (puts []meta.Op) {
-	slices.SortFunc(jobs, func(a, b IndexedJob) int { return cmp.Compare(a.Position, b.Position) })
-	for _, rec := range x.partition(jobs) {
-		puts = append(puts, meta.Put{Record: rec, Version: meta.NewVersion(ids)})
-	}
-	return puts
 }
 
 // partition gives the position with the most trailing zeros a record, which takes the jobs that have it among their Keys, as far

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -17,6 +18,15 @@ func jobIndexes() map[string]record.JobIndexID {
 		"results":    record.ResultIndexID(&record.Subscription{Topic: topID, Name: "workers"}, segID),
 		"promotions": record.PromotionIndexID(topID, queue.DelayedID{Visible: 1, Entry: "ent0000000000001"}),
 	}
+}
+
+// endJobs returns the records of the index with that name in jobIndexes.
+func endJobs(t *testing.T, name string, how record.JobEnd, jobs []record.IndexedJob) []meta.Op {
+	ending := record.Ending{How: how, Segment: segID, Jobs: jobs, Keep: time.Hour}
+	if name == "promotions" {
+		ending.Topic, ending.Entry = topID, queue.DelayedID{Visible: 1, Entry: "ent0000000000001"}
+	}
+	return record.EndJobs(&record.Subscription{Topic: topID, Name: "workers"}, meta.Key{}, 0, seed.IDs(t), ending)
 }
 
 func indexedJob(position uint64) record.IndexedJob {
@@ -40,7 +50,7 @@ func TestEveryIndexedJobIsFoundUnderItsKeys(t *testing.T) {
 			}
 			stored := map[meta.Key]*record.JobIndex{}
 			for i, jobs := range transactions {
-				puts := (&record.JobIndex{JobIndexID: id}).Puts(jobs, seed.IDs(t))
+				puts := endJobs(t, name, record.EndResultStored, jobs)
 				if name == "promotions" && len(puts) > runs[i] {
 					t.Errorf("%s: %d records for %d runs", name, len(puts), runs[i])
 				}
@@ -76,7 +86,7 @@ func TestConsecutiveJobsShareOneRecord(t *testing.T) {
 			for i := range jobs {
 				jobs[i] = record.IndexedJob{Position: first + uint64(i), Index: uint32(i)}
 			}
-			puts := (&record.JobIndex{JobIndexID: id}).Puts(jobs, seed.IDs(t))
+			puts := endJobs(t, name, record.EndResultStored, jobs)
 			if len(puts) != 1 || len(puts[0].(meta.Put).Record.(*record.JobIndex).Runs) != 1 {
 				t.Fatalf("%s: the jobs from %d have the records %+v", name, first, puts)
 			}
@@ -106,7 +116,7 @@ func TestTheLargestDetailsAreSpreadOverSmallRecords(t *testing.T) {
 	for position := uint64(130); len(jobs) < 256; position++ {
 		jobs = append(jobs, record.IndexedJob{Position: position, JobDetails: details(position)})
 	}
-	puts := (&record.JobIndex{JobIndexID: id, Outcome: record.JobsCancelled}).Puts(jobs, seed.IDs(t))
+	puts := endJobs(t, "results", record.EndCancelled, jobs)
 	if len(puts) > meta.MaxTransactOps/2 {
 		t.Fatalf("%d records", len(puts))
 	}

@@ -13,8 +13,10 @@ type Policy struct {
 	Forwards bool
 	// DispatcherFilterBytes is the size of a filter that only the dispatcher can apply, or 0 if there is none.
 	DispatcherFilterBytes int
-	// CountsOutcomes says that every ack has further writes: those of CountJobs.
+	// CountsOutcomes says that every ack has further writes: those of EndJobs.
 	CountsOutcomes bool
+	// IndexesAcks says that even an ack without a result is written to the job index.
+	IndexesAcks bool
 	// ReportsEnd says that a claim which reaches the end of a sealed topic must report that before it responds.
 	ReportsEnd bool
 	// MayReplay says that a seek has begun a further round, which may reach jobs that have ended before.
@@ -31,6 +33,7 @@ func (s *Subscription) Policy() Policy {
 		Forwards:              s.Trigger != nil && s.Trigger.Topic != "",
 		DispatcherFilterBytes: s.Trigger.FilterBytes(),
 		CountsOutcomes:        s.CountsJobs(),
+		IndexesAcks:           s.JobQueue && s.ResultLookup > 0,
 		ReportsEnd:            s.AwaitsAnnouncement(),
 		MayReplay:             s.Round.Number > 1,
 		trigger:               s.Trigger,

@@ -2,7 +2,6 @@ package record
 
 import (
 	"context"
-	"hash/crc32"
 	"strconv"
 	"strings"
 
@@ -113,18 +112,6 @@ type AddJobs struct {
 	Round queue.SubscriptionID
 	Shard int
 	JobCounts
-}
-
-// CountJobs returns the ops that belong in the transaction which finishes jobs by changing the record at guard. There are none
-// unless the subscription counts its jobs.
-//
-// The shard follows from guard. Transactions on the same record conflict anyway, so they may as well share their counter.
-func (s *Subscription) CountJobs(guard meta.Key, counts JobCounts) []meta.Op {
-	if !s.CountsJobs() || counts == (JobCounts{}) {
-		return nil
-	}
-	shard := crc32.ChecksumIEEE([]byte(guard.PK+guard.SK)) % JobCounterShards
-	return []meta.Op{AddJobs{Round: s.Round.ID, Shard: int(shard), JobCounts: counts}}
 }
 
 // Target implements meta.Op.
