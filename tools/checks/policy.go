@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// CorePolicy reports each place in internal/core that reads the trigger or the completion settings of a subscription. The core reads
+// CorePolicy reports each place in internal/core that reads the settings of a trigger, a completion topic or a job queue. The core reads
 // record.Policy instead, so that a feature does not become a condition on every path. Tests may set up what they like.
 //
 // The rule goes by the names of fields and methods, because it has no types.
@@ -37,7 +37,7 @@ func CorePolicy(src *Source) []Problem {
 
 func isFeatureSetting(name string, called bool) bool {
 	switch name {
-	case "Trigger", "TriggerRetryDelay", "CompletionTopic", "CountsJobs", "AwaitsAnnouncement":
+	case "Trigger", "TriggerRetryDelay", "CompletionTopic", "CountsJobs", "AwaitsAnnouncement", "JobQueue", "JobQueueMark", "JobQueueSubscription":
 		return true
 	}
 	return name == "Round" && !called // times and floats have a method of that name

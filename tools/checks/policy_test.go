@@ -12,6 +12,8 @@ func TestCorePolicy(t *testing.T) {
 		"sub.CompletionTopic":               "CompletionTopic",
 		"sub.Round.ID":                      "Round",
 		"(*record.Subscription).CountsJobs": "CountsJobs",
+		"sub.JobQueue":                      "JobQueue",
+		"m.Topic.JobQueueMark().Part":       "JobQueueMark",
 		"sub.AwaitsAnnouncement()":          "AwaitsAnnouncement",
 	} {
 		t.Run(expression, func(t *testing.T) {

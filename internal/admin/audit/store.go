@@ -13,7 +13,6 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -124,7 +123,7 @@ func (s *Store) describe(ctx context.Context, ops ...meta.Op) (w write) {
 // their records lack their names.
 func jobQueueTopicName(r meta.Record, ops []meta.Op) string {
 	topic, ok := r.(*record.Topic)
-	if !ok || catalog.JobQueueMarkOf(topic).ID == "" {
+	if !ok || topic.JobQueueMark().ID == "" {
 		return ""
 	}
 	for _, op := range ops {

@@ -3,7 +3,6 @@ package backlog
 import (
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -24,7 +23,7 @@ type RetentionHold struct {
 
 func (h *RetentionHold) examine(c *segmentCount, now queue.Millis, disk *diskspace.Volume) {
 	consumed, head := c.view.Retention.Consumed, c.view.Head
-	if catalog.FreesFinishedJobs(c.view.Map.Topic) {
+	if c.view.Map.Topic.FreesFinishedJobs() {
 		return
 	}
 	var holder *unfinishedRange

@@ -81,12 +81,12 @@ func (s *Service) readMissingSettings(ctx context.Context, names []*record.Name)
 func missingSettingsOf(m *catalog.Map) missingSettings {
 	c, grows := m.Topic.Config, m.Topic.State != record.TopicSealed
 	dropsPublished := c.SNS != nil && c.Retention.Consumed > 0 // even without a subscription
-	part := catalog.JobQueueMarkOf(m.Topic).Part
-	keepsByDesign := part == catalog.PartDeadLetters || part == catalog.PartAnnouncements
+	part := m.Topic.JobQueueMark().Part
+	keepsByDesign := part == record.PartDeadLetters || part == record.PartAnnouncements
 	t := missingSettings{
 		name: m.Name, id: m.ID(), exists: true, unreadable: len(m.DamagedSubscriptions) > 0,
 		retention:    grows && m.Unbounded() && !dropsPublished && !keepsByDesign,
-		backlogLimit: grows && c.MaxBacklogBytes <= 0 && c.Retention.Bytes == 0 && !keepsByDesign && part != catalog.PartResults,
+		backlogLimit: grows && c.MaxBacklogBytes <= 0 && c.Retention.Bytes == 0 && !keepsByDesign && part != record.PartResults,
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Subscriptions)) {
 		switch sub := m.Subscriptions[name]; {

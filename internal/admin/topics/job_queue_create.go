@@ -112,7 +112,7 @@ func staleIfNotFound(err error) error {
 // planQueue plans a new queue.
 func (p *jobQueuePlan) planQueue(ctx context.Context) error {
 	id, backfill := p.ids.Topic(), p.request.Backfill
-	mark := catalog.JobQueueMark{ID: id, Part: catalog.PartJobs}
+	mark := record.JobQueueMark{ID: id, Part: record.PartJobs}
 	if backfill != nil {
 		mark.Backfill, mark.Jobs, mark.Checksum = true, backfill.Jobs, backfill.Checksum
 		if err := p.inherit(ctx, &mark); err != nil {
@@ -162,8 +162,8 @@ func (p *jobQueuePlan) checkCompanionsAreNotShared(ctx context.Context, sub *rec
 		if err != nil {
 			return err
 		}
-		owner := catalog.JobQueueMarkOf(topic.Topic)
-		isShared := owner.Part != "" && owner.Part != catalog.PartJobs && !slices.Contains(p.inherited, topic.ID()) && topic.Name != p.name+c.Suffix
+		owner := topic.Topic.JobQueueMark()
+		isShared := owner.Part != "" && owner.Part != record.PartJobs && !slices.Contains(p.inherited, topic.ID()) && topic.Name != p.name+c.Suffix
 		if isShared && (owner.Backfill || p.queue.Mark.Backfill) {
 			return queue.Invalid(c.Role.Setting(), nil,
 				"topic %s belongs to another job queue or backfill, and is deleted with it; to share a topic, create one for that", topic.Name)
@@ -173,7 +173,7 @@ func (p *jobQueuePlan) checkCompanionsAreNotShared(ctx context.Context, sub *rec
 }
 
 // inherit completes the request of a retry with the settings, the result topic and the completion topic of its source.
-func (p *jobQueuePlan) inherit(ctx context.Context, mark *catalog.JobQueueMark) error {
+func (p *jobQueuePlan) inherit(ctx context.Context, mark *record.JobQueueMark) error {
 	const field = "backfill.retry_of"
 	name := p.request.Backfill.RetryOf
 	if name == "" {
@@ -199,7 +199,7 @@ func (p *jobQueuePlan) inherit(ctx context.Context, mark *catalog.JobQueueMark) 
 		switch {
 		case err != nil && !queue.Is(err, queue.KindNotFound):
 			return err
-		case err != nil, c.Part == catalog.PartDeadLetters && source.Mark.Owns(catalog.JobQueueMarkOf(topic.Topic)):
+		case err != nil, c.Part == record.PartDeadLetters && source.Mark.Owns(topic.Topic.JobQueueMark()):
 			*c.Setting(&inherited) = nil
 		default:
 			p.inherited = append(p.inherited, topic.ID())
@@ -280,7 +280,7 @@ func (p *jobQueuePlan) planCompanion(ctx context.Context, c Companion, workers *
 		m, segments, err := p.addTopic(ctx, name, p.ids.Topic(), p.companionConfig(ctx, p.queue.Mark, c, workers.ResultLookup))
 		p.ops = append(p.ops, segments...)
 		return m.ID(), err
-	case !e.IsLink() && p.queue.Mark.Owns(catalog.JobQueueMarkOf(e.topic)):
+	case !e.IsLink() && p.queue.Mark.Owns(e.topic.JobQueueMark()):
 		return e.topic.ID, nil
 	}
 	if p.segments != nil { // another process may be creating the queue, and only a transaction cannot see a part of that
@@ -292,7 +292,7 @@ func (p *jobQueuePlan) planCompanion(ctx context.Context, c Companion, workers *
 	switch {
 	case p.queue.Mark.Backfill:
 		remedy = "use it with --" + c.Flag() + " " + name
-	case !e.IsLink() && catalog.JobQueueMarkOf(e.topic).Part == c.Part: // the other companions are probably in the way too
+	case !e.IsLink() && e.topic.JobQueueMark().Part == c.Part: // the other companions are probably in the way too
 		remedy = "delete or rename the topics that an earlier queue of this name has left: " + strings.Join(CompanionNames(p.name), ", ")
 	}
 	return "", jobQueueConflict(p.name, "topic %s exists, but does not belong to this job queue; choose another name, or %s", name, remedy)
@@ -312,7 +312,7 @@ func (p *jobQueuePlan) planRepair(ctx context.Context, e *nameEntry) (err error)
 	switch {
 	case err != nil:
 		return err
-	case q.hasAttribute(catalog.BackfillRemoving):
+	case q.hasAttribute(record.BackfillRemoving):
 		return jobQueueConflict(p.name, "backfill %s was partly removed; to finish that: spillway backfill remove %[1]s", p.name)
 	case q.Via != "" && q.Workers == nil:
 		return linkError(ctx, "create job queue", p.name, q.Name)

@@ -15,7 +15,7 @@ import (
 
 // checkMarkUnchanged rejects a patch that moves a topic into or out of a job queue.
 func checkMarkUnchanged(old, patched *record.Topic) error {
-	if catalog.JobQueueMarkOf(old) == catalog.JobQueueMarkOf(patched) {
+	if old.JobQueueMark() == patched.JobQueueMark() {
 		return nil
 	}
 	return queue.Invalid("attributes", nil, "those that tie a topic to a job queue cannot be changed")
@@ -23,8 +23,8 @@ func checkMarkUnchanged(old, patched *record.Topic) error {
 
 // adoptWorkers sets JobQueue on a new subscription that replaces the deleted one of a job queue. It must then have a job queue's settings.
 func adoptWorkers(m *catalog.Map, sub *record.Subscription) error {
-	mark := catalog.JobQueueMarkOf(m.Topic)
-	sub.JobQueue = sub.Name == wire.JobQueueSubscription && mark.Part == catalog.PartJobs && !mark.Older
+	mark := m.Topic.JobQueueMark()
+	sub.JobQueue = sub.Name == wire.JobQueueSubscription && mark.Part == record.PartJobs && !mark.Older
 	if !sub.JobQueue {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (s *Service) followWorkers(ctx context.Context, m *catalog.Map, old, next *
 		return nil, queue.Invalid("result_topic", nil, "cannot be changed in a job queue, unless that topic has been deleted")
 	}
 	limits := results.Topic.Config.Retention
-	isOwn := catalog.JobQueueMarkOf(m.Topic).Owns(catalog.JobQueueMarkOf(results.Topic))
+	isOwn := m.Topic.JobQueueMark().Owns(results.Topic.JobQueueMark())
 	if !isOwn || limits.Consumed != old.ResultLookup || limits.Consumed == next.ResultLookup { // an operator's retention stays
 		return nil, nil
 	}

@@ -137,7 +137,7 @@ func noteSettings(topic *record.Topic, before, after []Setting, named []namedSet
 
 // noteJobsSettings is noteSettings for a change of any topic.
 func noteJobsSettings(old, next *record.Topic, named []namedSetting, now queue.Millis) error {
-	if catalog.JobQueueMarkOf(old).Part != catalog.PartJobs {
+	if old.JobQueueMark().Part != record.PartJobs {
 		return nil
 	}
 	return noteSettings(next, jobsSettings(&old.Config, wire.TopicPatch{}), jobsSettings(&next.Config, wire.TopicPatch{}), named, now)
@@ -145,7 +145,7 @@ func noteJobsSettings(old, next *record.Topic, named []namedSetting, now queue.M
 
 // noteWorkersSettings is noteSettings for a change of any subscription. It returns the ops to add to that transaction.
 func (s *Service) noteWorkersSettings(ctx context.Context, m *catalog.Map, old, next *record.Subscription, named []namedSetting) ([]meta.Op, error) {
-	if old.Name != wire.JobQueueSubscription || catalog.JobQueueMarkOf(m.Topic).Part != catalog.PartJobs {
+	if old.Name != wire.JobQueueSubscription || m.Topic.JobQueueMark().Part != record.PartJobs {
 		return nil, nil
 	}
 	before, after := workersSettings(&old.SubscriptionConfig, wire.SubscriptionConfig{}), workersSettings(&next.SubscriptionConfig, wire.SubscriptionConfig{})

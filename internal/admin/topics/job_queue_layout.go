@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -34,7 +33,7 @@ const (
 // Companion is one of the topics to which the subscription of a job queue writes.
 type Companion struct {
 	Role record.ReferenceRole
-	Part catalog.JobQueuePart
+	Part record.JobQueuePart
 	// Suffix is appended to the name of the queue, unless the settings name an existing topic.
 	Suffix string
 }
@@ -42,9 +41,9 @@ type Companion struct {
 // Companions returns the companions of a job queue.
 func Companions() []Companion {
 	return []Companion{
-		{record.RoleResult, catalog.PartResults, wire.ResultsSuffix},
-		{record.RoleDeadLetter, catalog.PartDeadLetters, wire.DeadLettersSuffix},
-		{record.RoleCompletion, catalog.PartAnnouncements, wire.CompletionSuffix},
+		{record.RoleResult, record.PartResults, wire.ResultsSuffix},
+		{record.RoleDeadLetter, record.PartDeadLetters, wire.DeadLettersSuffix},
+		{record.RoleCompletion, record.PartAnnouncements, wire.CompletionSuffix},
 	}
 }
 
@@ -115,8 +114,8 @@ func jobsConfig(request wire.JobQueueConfig) (Config, error) {
 	switch {
 	case err != nil:
 		return c, err
-	case c.Attributes[catalog.OriginAttribute] != "":
-		return c, queue.Invalid("attributes."+catalog.OriginAttribute, nil, "is reserved in a job queue")
+	case c.Attributes[record.OriginAttribute] != "":
+		return c, queue.Invalid("attributes."+record.OriginAttribute, nil, "is reserved in a job queue")
 	case backfill == nil:
 		return c, nil
 	case backfill.Jobs == 0:
@@ -168,13 +167,13 @@ func checkWorkersRequest(p *wire.SubscriptionConfig) error {
 
 // companionConfig returns the config of a companion of the queue with that mark. It ignores the deployment's defaults, which
 // would drop dead letters, or stop the workers because nobody consumes the results.
-func (s *Service) companionConfig(ctx context.Context, mark catalog.JobQueueMark, c Companion, resultLookup time.Duration) Config {
+func (s *Service) companionConfig(ctx context.Context, mark record.JobQueueMark, c Companion, resultLookup time.Duration) Config {
 	config := Defaults()
-	config.Attributes = catalog.JobQueueMark{ID: mark.ID, Part: c.Part, Backfill: mark.Backfill}.AddTo(nil)
+	config.Attributes = record.JobQueueMark{ID: mark.ID, Part: c.Part, Backfill: mark.Backfill}.AddTo(nil)
 	if mark.Backfill {
 		return config
 	}
-	if c.Part == catalog.PartResults {
+	if c.Part == record.PartResults {
 		config.Retention.Consumed = resultLookup
 	}
 	if s.authorizeMaxBacklog(ctx, s.maxBacklog, 0) != nil { // a tenant gets no topic without a limit

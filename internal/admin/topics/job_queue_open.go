@@ -16,7 +16,7 @@ import (
 type JobQueue struct {
 	// Map is the jobs' topic.
 	*catalog.Map
-	Mark catalog.JobQueueMark
+	Mark record.JobQueueMark
 	// Workers has the current names of the companions. It is nil if the subscription is missing.
 	Workers *record.Subscription
 	// named is set by OpenJobQueue and CreateJobQueue.
@@ -30,8 +30,8 @@ func (s *Service) ReadJobQueue(ctx context.Context, name string) (q JobQueue, er
 	if q.Map, err = s.catalog.ReloadFor(ctx, name, wire.JobQueueSubscription); err != nil {
 		return JobQueue{}, err
 	}
-	q.Mark = catalog.JobQueueMarkOf(q.Topic)
-	if q.Mark.Part != catalog.PartJobs {
+	q.Mark = q.Topic.JobQueueMark()
+	if q.Mark.Part != record.PartJobs {
 		return JobQueue{}, notJobQueue(name, "job queue")
 	}
 	stored := q.Subscriptions[wire.JobQueueSubscription]
@@ -44,15 +44,15 @@ func (s *Service) ReadJobQueue(ctx context.Context, name string) (q JobQueue, er
 
 // JobQueueOf returns the job queue whose jobs are in a topic that was already read. Its Workers has the stored names of the companions.
 func JobQueueOf(m *catalog.Map) (_ JobQueue, ok bool) {
-	q := JobQueue{Map: m, Mark: catalog.JobQueueMarkOf(m.Topic), Workers: m.Subscriptions[wire.JobQueueSubscription]}
-	return q, q.Mark.Part == catalog.PartJobs
+	q := JobQueue{Map: m, Mark: m.Topic.JobQueueMark(), Workers: m.Subscriptions[wire.JobQueueSubscription]}
+	return q, q.Mark.Part == record.PartJobs
 }
 
 // JobQueuePartOf returns the job queue to which a topic belongs, or nil if there is none that the caller may see. A companion must
 // still have the queue's name with its suffix.
 func (s *Service) JobQueuePartOf(ctx context.Context, m *catalog.Map) (*wire.JobQueuePart, error) {
-	mark := catalog.JobQueueMarkOf(m.Topic)
-	if mark.Part == catalog.PartJobs {
+	mark := m.Topic.JobQueueMark()
+	if mark.Part == record.PartJobs {
 		return &wire.JobQueuePart{Name: cmp.Or(m.Via, m.Name), Part: string(mark.Part), Backfill: mark.Backfill}, nil
 	}
 	name, part := OwnerName(m.Name)
@@ -63,14 +63,14 @@ func (s *Service) JobQueuePartOf(ctx context.Context, m *catalog.Map) (*wire.Job
 	switch {
 	case queue.Is(err, queue.KindNotFound):
 		return nil, nil
-	case err != nil || !catalog.JobQueueMarkOf(owner.Topic).Owns(mark):
+	case err != nil || !owner.Topic.JobQueueMark().Owns(mark):
 		return nil, err
 	}
 	return &wire.JobQueuePart{Name: name, Part: string(part), Backfill: mark.Backfill}, nil
 }
 
 // OwnerName returns the name of the job queue that would have a companion with this name, or "" if none could.
-func OwnerName(companion string) (name string, part catalog.JobQueuePart) {
+func OwnerName(companion string) (name string, part record.JobQueuePart) {
 	for _, c := range Companions() {
 		if name, ok := strings.CutSuffix(companion, c.Suffix); ok {
 			return name, c.Part
@@ -131,8 +131,8 @@ func (q JobQueue) Export(name string, visible record.Scope) wire.JobQueue {
 
 // State returns wire.JobQueueStatus.State, given whether the end was announced.
 func (q JobQueue) State(hasEnded bool) string {
-	switch canceled := q.hasAttribute(catalog.BackfillCancelled); {
-	case q.hasAttribute(catalog.BackfillRemoving):
+	switch canceled := q.hasAttribute(record.BackfillCancelled); {
+	case q.hasAttribute(record.BackfillRemoving):
 		return wire.JobQueueRemoving
 	case q.Workers == nil && !q.isUnstartedBackfill():
 		return wire.JobQueueSubscriptionDeleted

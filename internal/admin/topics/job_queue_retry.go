@@ -11,7 +11,7 @@ import (
 // RetryOf returns the backfill that retries the failures of q's last round, or nil if there is none in the caller's scope. It makes
 // no store call unless a retry was begun.
 func (s *Service) RetryOf(ctx context.Context, q JobQueue) (*JobQueue, error) {
-	name := q.Topic.Config.Attributes[catalog.BackfillRetriedAs]
+	name := q.Topic.Config.Attributes[record.BackfillRetriedAs]
 	isName := queue.ValidateTopicName("retry", name) == nil
 	if !q.Mark.Backfill || q.Workers == nil || q.Workers.Round.Announced == 0 || !isName || !catalog.ScopeOf(ctx).Covers(name) {
 		return nil, nil
@@ -31,7 +31,7 @@ func (s *Service) RetryOf(ctx context.Context, q JobQueue) (*JobQueue, error) {
 // HasTakenOver reports whether a retry has all failures of its source as jobs, and has given up none of them. The source's dead
 // letters are then no longer the latest outcomes.
 func (q JobQueue) HasTakenOver() bool {
-	if q.Workers == nil || q.Topic.State != record.TopicSealed || q.hasAttribute(catalog.BackfillCancelled) {
+	if q.Workers == nil || q.Topic.State != record.TopicSealed || q.hasAttribute(record.BackfillCancelled) {
 		return false
 	}
 	totals := q.Workers.Round.Totals

@@ -98,7 +98,7 @@ func (f *queues) wantWhole() {
 	q, err := f.open("videos", `{}`)
 	f.Must(err)
 	for _, c := range topics.Companions() {
-		if m := f.Topic("videos" + c.Suffix); q.Workers.Reference(c.Role).ID != m.ID() || !q.Mark.Owns(catalog.JobQueueMarkOf(m.Topic)) {
+		if m := f.Topic("videos" + c.Suffix); q.Workers.Reference(c.Role).ID != m.ID() || !q.Mark.Owns(m.Topic.JobQueueMark()) {
 			f.t.Errorf("the subscription is not bound to its own %s", m.Name)
 		}
 	}

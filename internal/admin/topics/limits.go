@@ -61,7 +61,7 @@ func (s *Service) authorizeMaxBacklog(ctx context.Context, from, to int64) error
 // could not give to a new topic. It belongs to no job queue.
 func (s *Service) forkConfig(ctx context.Context, t *record.Topic) Config {
 	parent := t.Config
-	parent.Attributes = catalog.WithoutJobQueueMark(t)
+	parent.Attributes = t.WithoutJobQueueMark()
 	if parent.MaxBacklogBytes == 0 || s.authorizeMaxBacklog(ctx, s.maxBacklog, parent.MaxBacklogBytes) != nil {
 		parent.MaxBacklogBytes = s.maxBacklog
 	}

@@ -136,8 +136,8 @@ func (s *Service) CreateSubscriptionWith(
 
 // OriginAttribute says what has created a topic.
 const (
-	OriginAttribute = catalog.OriginAttribute
-	OriginBackfill  = catalog.OriginBackfill
+	OriginAttribute = record.OriginAttribute
+	OriginBackfill  = record.OriginBackfill
 )
 
 // setQueueDefaults gives the subscription of an SQS queue's topic the settings of a queue that the HTTP API cannot express, so

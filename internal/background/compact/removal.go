@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -156,7 +155,7 @@ func (r *removalPass) readTopic(ctx context.Context) (segments []queue.SegmentID
 			segments = append(segments, rec.ID)
 		case *record.Topic:
 			r.forked = len(rec.Forks) > 0
-			r.hasSpentMarks = catalog.JobQueueMarkOf(rec).Part == catalog.PartDeadLetters
+			r.hasSpentMarks = rec.JobQueueMark().Part == record.PartDeadLetters
 		case *record.Fork:
 			r.lineage = r.lineage.With(rec)
 		case *record.Subscription:

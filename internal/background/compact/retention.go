@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -154,7 +153,7 @@ func (s *Service) retainAfterRoll(ctx context.Context, id queue.TopicID) (Report
 // messages to drop.
 func (rp *retentionPass) hasLimits() bool {
 	return rp.topic != nil && rp.topic.State != record.TopicDeleting &&
-		(rp.topic.Config.Retention != (record.Retention{}) || rp.topic.AgeRaised != 0 || catalog.FreesSpentLetters(rp.topic))
+		(rp.topic.Config.Retention != (record.Retention{}) || rp.topic.AgeRaised != 0 || rp.topic.FreesSpentLetters())
 }
 
 // isTruncated reports whether the topic's segments may have messages that it no longer reads, because it was truncated,
@@ -627,7 +626,7 @@ func (rp *retentionPass) applySizeLimit(ctx context.Context, all []*segmentCut) 
 	}
 	total -= min(total, rp.freedSoon)
 	// With a backlog, total includes messages that the other limits drop. So it does in a job queue after a conflict.
-	if limit == 0 || total <= limit || rp.hasBacklog || rp.busy && catalog.FreesFinishedJobs(rp.topic) {
+	if limit == 0 || total <= limit || rp.hasBacklog || rp.busy && rp.topic.FreesFinishedJobs() {
 		return nil
 	}
 	rp.excess = total - limit

@@ -3,7 +3,6 @@ package compact
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -35,7 +34,7 @@ func (rp *retentionPass) deleteCancelMarks(ctx context.Context, d *deleteBatch, 
 			owners = append(owners, record.ResultIndexOwner(sub))
 		}
 	}
-	if catalog.FreesSpentLetters(rp.topic) {
+	if rp.topic.FreesSpentLetters() {
 		owners = append(owners, record.SpentMarksOwner(rp.topic.ID))
 	}
 	for _, owner := range owners {

@@ -3,7 +3,6 @@ package compact
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -101,7 +100,7 @@ func (rp *retentionPass) findRetried(ctx context.Context, sc *segmentCut, letter
 			continue
 		}
 		if _, known := subs[name]; !known {
-			subs[name], _, err = meta.Fetch[*record.Subscription](ctx, rp.Meta, record.SubscriptionKey(catalog.JobQueueMarkOf(rp.topic).ID, name))
+			subs[name], _, err = meta.Fetch[*record.Subscription](ctx, rp.Meta, record.SubscriptionKey(rp.topic.JobQueueMark().ID, name))
 			if ignoreCorrupt(ignoreNotFound(err)) != nil {
 				return nil, err
 			}
@@ -132,7 +131,7 @@ func ignoreCorrupt(err error) error {
 // visitDeadLetters gives a topic with dead letters a pass if it has none. A redrive requests its own, so this finds the dead letters
 // that earlier versions have retried.
 func (s *Service) visitDeadLetters(ctx context.Context, st TopicState) error {
-	if !catalog.FreesSpentLetters(st.Topic) || st.Messages == 0 || s.scheduledLetters.Contains(st.ID()) {
+	if !st.Topic.FreesSpentLetters() || st.Messages == 0 || s.scheduledLetters.Contains(st.ID()) {
 		return nil
 	}
 	rp := s.newRetentionPass()

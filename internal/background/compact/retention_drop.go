@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
@@ -286,7 +285,7 @@ func (s *Service) committed(ctx context.Context, sub *record.Subscription, seg *
 // consumedOffset returns the offset below which all subscriptions and reader groups have finished everything in a segment. It
 // returns the segment's start if there is no subscription. A seek after that changes the topic's version, which every drop checks.
 func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (queue.Offset, error) {
-	if len(rp.subs) == 0 && !catalog.NeedsNoSubscription(rp.topic) {
+	if len(rp.subs) == 0 && !rp.topic.NeedsNoSubscription() {
 		return sc.head.Start, nil
 	}
 	first := sc.head.Next

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -95,7 +94,7 @@ func (rp *retentionPass) loss(ctx context.Context, all []*segmentCut) (Loss, err
 				return Loss{}, err
 			}
 			// A later subscription starts at the earliest message.
-			loss.Unfinished = read < sc.lost[n-1].Hi || len(rp.subs)+len(rp.groups) == 0 && !catalog.NeedsNoSubscription(rp.topic)
+			loss.Unfinished = read < sc.lost[n-1].Hi || len(rp.subs)+len(rp.groups) == 0 && !rp.topic.NeedsNoSubscription()
 		}
 		for reason, dropped := range sc.dropped {
 			if reason != record.DropExpired {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -62,11 +61,11 @@ func (rp *retentionPass) isHeld(sc *segmentCut) bool {
 		return false
 	case sc.bytesBelowStart > sc.head.Dropped: // freed bytes are added to that count, so it must be saved first
 		return false
-	case catalog.FreesSpentLetters(rp.topic):
+	case rp.topic.FreesSpentLetters():
 		return true
 	}
 	isOld := sc.ref.VisibleAt().Add(rp.topic.Config.Retention.Consumed) <= rp.now
-	return catalog.FreesFinishedJobs(rp.topic) && len(rp.subs) > 0 && isOld && sc.consumed != nil && *sc.consumed < sc.ref.end
+	return rp.topic.FreesFinishedJobs() && len(rp.subs) > 0 && isOld && sc.consumed != nil && *sc.consumed < sc.ref.end
 }
 
 // freeFinished frees the messages behind a segment's cut that nothing needs. overLimit says that the size limit is about to drop
@@ -151,7 +150,7 @@ func (rp *retentionPass) readNeeds(ctx context.Context, sc *segmentCut) (*needs,
 		return nil, err
 	}
 	n.add(record.OffsetRange{Lo: unread, Hi: queue.MaxOffset})
-	if catalog.FreesSpentLetters(rp.topic) {
+	if rp.topic.FreesSpentLetters() {
 		if err := rp.addUnspent(ctx, n, sc); err != nil {
 			return nil, err
 		}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -39,7 +38,7 @@ type freeing struct {
 
 func (rp *retentionPass) newFreeing(sc *segmentCut, n *needs, overLimit bool) *freeing {
 	f := &freeing{retentionPass: rp, sc: sc, needs: n, overLimit: overLimit, next: sc.cut, waitsFrom: queue.MaxOffset}
-	f.isDeadLetters = catalog.FreesSpentLetters(rp.topic)
+	f.isDeadLetters = rp.topic.FreesSpentLetters()
 	f.eager = f.isDeadLetters || overLimit
 	f.old = rp.now.Add(-rp.Age) // until then, its writer may search for a ref
 	if !f.isDeadLetters {

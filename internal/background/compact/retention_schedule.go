@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -234,13 +233,13 @@ func (s *Service) firstDrop(st TopicState, oldest queue.Millis) (due queue.Milli
 	if limits.Age > 0 {
 		due = oldest.Add(limits.Age + queue.ClockSlack)
 	}
-	hasConsumers := len(st.Subscriptions) > 0 || catalog.NeedsNoSubscription(st.Topic)
+	hasConsumers := len(st.Subscriptions) > 0 || st.Topic.NeedsNoSubscription()
 	// OldestUnfinished is computed from an age, so it is not exact.
 	finished := st.OldestUnfinished == 0 || st.OldestUnfinished > oldest.Add(unfinishedSlack)
 	if limits.Consumed > 0 && hasConsumers && (finished || st.Retained.Due == 0) {
 		due = queue.Earlier(due, s.consumedDue(limits, oldest, st.Bytes))
 	}
-	if catalog.FreesFinishedJobs(st.Topic) && !finished && st.Bytes >= largeBodyBytes { // later jobs may be finished
+	if st.Topic.FreesFinishedJobs() && !finished && st.Bytes >= largeBodyBytes { // later jobs may be finished
 		due = queue.Earlier(due, max(s.consumedDue(limits, oldest, SmallTopicBytes), now.Add(s.freeInterval())))
 	}
 	return cmp.Or(due, now.Add(maxInterval))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -31,7 +30,7 @@ type sharersProgress struct {
 // copySharers has the dead letters and delayed jobs of a job queue copied out of the large objects that the pass has released.
 func (rp *retentionPass) copySharers(ctx context.Context) error {
 	last, _ := rp.sharers.Get(rp.topic.ID)
-	if !rp.releasedShared && !last.pending || !catalog.FreesFinishedJobs(rp.topic) {
+	if !rp.releasedShared && !last.pending || !rp.topic.FreesFinishedJobs() {
 		return nil
 	}
 	rp.sharers.Add(rp.topic.ID, sharersProgress{at: last.at, pending: true})

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
@@ -129,7 +128,7 @@ func readInstance(ctx context.Context, records meta.Store, item Item) (found top
 	case Topic, SNSTopic:
 		return topics.Instance{Topic: m.ID()}, nil
 	case JobQueue:
-		if catalog.JobQueueMarkOf(m.Topic).Part == catalog.PartJobs {
+		if m.Topic.JobQueueMark().Part == record.PartJobs {
 			found.Topic = m.ID()
 		}
 		return found, nil

@@ -8,7 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/internal/config/setting"
-	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -147,8 +147,8 @@ func deleteJobQueue(ctx context.Context, c apiClient, name string) error {
 	if err != nil {
 		return err
 	}
-	mark := catalog.ParseJobQueueMark(jobs.ID, jobs.Config.Attributes)
-	if mark.Part != catalog.PartJobs || !topics.MayDelete(ctx, topics.Instance{Topic: jobs.ID}) {
+	mark := record.ParseJobQueueMark(jobs.ID, jobs.Config.Attributes)
+	if mark.Part != record.PartJobs || !topics.MayDelete(ctx, topics.Instance{Topic: jobs.ID}) {
 		return noJobQueue(name)
 	}
 	if jobs.Name != name {
@@ -159,7 +159,7 @@ func deleteJobQueue(ctx context.Context, c apiClient, name string) error {
 		switch {
 		case queue.Is(err, queue.KindNotFound): // which is also true of a topic that is being deleted
 			err = c.DeleteTopicIfEmpty(topics.WithDeletionTarget(ctx, topics.Instance{}), companion)
-		case err == nil && t.Name == companion && mark.Owns(catalog.ParseJobQueueMark(t.ID, t.Config.Attributes)):
+		case err == nil && t.Name == companion && mark.Owns(record.ParseJobQueueMark(t.ID, t.Config.Attributes)):
 			err = c.DeleteTopic(topics.WithDeletionTarget(ctx, topics.Instance{Topic: t.ID}), companion)
 		}
 		if err := ignoreNotFound(err); err != nil {

@@ -100,6 +100,6 @@ func (s *Service) ShortLived(id queue.SegmentID) bool {
 // the topic has no subscriptions, except for the results of a job queue. A default TTL counts as a limit.
 func (m *Map) Unbounded() bool {
 	c, n := m.Topic.Config, len(m.Subscriptions)
-	dropsConsumed := c.Retention.Consumed > 0 && (n > 0 || JobQueueMarkOf(m.Topic).Part == PartResults)
+	dropsConsumed := c.Retention.Consumed > 0 && (n > 0 || m.Topic.ServesLookups())
 	return c.Compaction == "" && c.DefaultTTL == 0 && c.Retention.Age == 0 && c.Retention.Bytes == 0 && !dropsConsumed
 }

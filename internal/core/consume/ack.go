@@ -129,7 +129,7 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 		settleAll(ctx, missing, errs, a)
 		settleCancelled(ctx, missing, errs, a)
 	}
-	if a.isOrdinaryAck() && sub.JobQueue {
+	if a.isOrdinaryAck() && sub.Policy().IndexesAcks {
 		s.ackInHalves(ctx, topic, subscription, receipts, errs)
 	}
 	if a.doubtsForks {

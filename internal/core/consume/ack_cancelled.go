@@ -54,7 +54,7 @@ func endHeldAction() action {
 
 // settleCancelled completes settleAll for the receipts that are lost because their jobs have been cancelled.
 func settleCancelled(ctx context.Context, sets []*receiptSet, errs []error, a action) {
-	if a.ifCancelled == staysLost || len(sets) == 0 || !sets[0].sub.JobQueue {
+	if a.ifCancelled == staysLost || len(sets) == 0 || !sets[0].sub.Policy().Cancellable {
 		return
 	}
 	var lost, moved []*receiptSet
@@ -98,7 +98,7 @@ func (rs *receiptSet) inCancelledClaim(errs []error) *receiptSet {
 // CheckCancels returns CodeJobCancelled for each receipt that names a cancelled job, with one read for all of them. It does not verify the
 // claims. Errors are as for Ack, and CodeNotJobQueue.
 func (s *Service) CheckCancels(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
-	m, sub, err := s.openJobQueue(ctx, topic, subscription)
+	m, sub, err := s.openWithProgress(ctx, topic, subscription)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func (s *Service) CheckCancels(ctx context.Context, topic, subscription string, 
 // fails, the claims expire.
 func (s *Service) endUnstarted(ctx context.Context, req *StartRequest, results []Renewed) {
 	_, sub, err := s.Views.OpenToConsume(ctx, req.Topic, req.Subscription)
-	if err != nil || !sub.JobQueue {
+	if err != nil || !sub.Policy().Cancellable {
 		return
 	}
 	var receipts []queue.Receipt

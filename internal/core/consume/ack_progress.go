@@ -67,7 +67,7 @@ func (s *Service) storeProgress(
 	if err != nil {
 		return nil, err
 	}
-	_, sub, err := s.openJobQueue(ctx, topic, subscription) // verify may have found a seek
+	_, sub, err := s.openWithProgress(ctx, topic, subscription) // verify may have found a seek
 	if err != nil {
 		return nil, queue.Unsure(err, true)
 	}
@@ -94,7 +94,7 @@ func (s *Service) storeProgress(
 
 // awaitSeek finishes a job queue's pending seek. That copies the progress of the running jobs once, and would miss a later report.
 func (s *Service) awaitSeek(ctx context.Context, topic, subscription string) error {
-	m, sub, err := s.openJobQueue(ctx, topic, subscription)
+	m, sub, err := s.openWithProgress(ctx, topic, subscription)
 	if err == nil && sub.Seek != nil {
 		_, err = s.Repairer.FinishSeek(ctx, m, sub)
 	}
@@ -138,9 +138,9 @@ func (s *Service) StoreLastProgress(ctx context.Context, topic, subscription str
 	})
 }
 
-func (s *Service) openJobQueue(ctx context.Context, topic, subscription string) (*catalog.Map, *record.Subscription, error) {
+func (s *Service) openWithProgress(ctx context.Context, topic, subscription string) (*catalog.Map, *record.Subscription, error) {
 	m, sub, err := s.Views.OpenToConsume(ctx, topic, subscription)
-	if err == nil && !sub.JobQueue {
+	if err == nil && !sub.Policy().KeepsProgress {
 		err = &queue.Error{
 			Op: "extend", Subject: subscription, Kind: queue.KindConflict, Code: queue.CodeNotJobQueue,
 			Message: "only the jobs of a job queue have progress, and can be cancelled",

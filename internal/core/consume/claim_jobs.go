@@ -23,7 +23,7 @@ const maxPassesOverCancels = 8
 
 // checkJobs takes the cancelled jobs out of the pass's claims, and adds the progress of the others. After an error, nothing stays claimed.
 func (c *claimPass) checkJobs(ctx context.Context) error {
-	if !c.sub.JobQueue || c.claimsOnlyAppended { // such a job has not run before, and every cancel of it sees its claim
+	if !c.sub.Policy().Cancellable || c.claimsOnlyAppended { // such a job has not run before, and every cancel of it sees its claim
 		return nil
 	}
 	records := c.jobRecords()
@@ -193,7 +193,7 @@ var errCancelsFound = errors.New("the next job has been cancelled")
 
 // whyDrainStops returns the error for a plan of Drain that has found a message. In a job queue, it first reads the marks from there on.
 func (p *plan) whyDrainStops(ctx context.Context) error {
-	if !p.sub.JobQueue {
+	if !p.sub.Policy().Cancellable {
 		return errDeliverable
 	}
 	next, blocks := p.claims[0].claim.Parts[0].OffsetRange, 0

@@ -108,5 +108,5 @@ func (pr *progress) addFindings(f findings) {
 func (pr *progress) charge(p *plan) {
 	pr.Budget = p.Budget
 	pr.incomplete = true
-	pr.advanced = pr.advanced || p.update.From != p.update.To || p.skipsUnreached || p.sub.JobQueue && len(p.update.Done) > 0
+	pr.advanced = pr.advanced || p.update.From != p.update.To || p.skipsUnreached || p.sub.Policy().Cancellable && len(p.update.Done) > 0
 }

@@ -127,7 +127,7 @@ var ErrCancelled = errors.New("a job has been cancelled")
 // first, and withdraw the cancels that are only requested. If one is confirmed already, the error is ErrCancelled, and the next scan
 // discards that job. Other subscriptions than a job queue's need no ops, and no read.
 func (s *Store) GuardAgainstCancels(ctx context.Context, sub *record.Subscription, seg queue.SegmentID, jobs []queue.Offset) (ops []meta.Op, _ error) {
-	if !sub.JobQueue {
+	if !sub.Policy().Cancellable {
 		return nil, nil
 	}
 	records := NewJobRecords(sub)

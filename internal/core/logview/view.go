@@ -86,7 +86,7 @@ func (v *View) ForReader(subscription string) *View {
 // purge can move that position past messages that the cursor still has.
 func (v *View) ForSubscription(sub *record.Subscription) *View {
 	v.Start = max(v.Start, sub.Cut[v.ID])
-	if sub.JobQueue {
+	if sub.Policy().Cancellable {
 		v.marksOwner = record.ResultIndexOwner(sub)
 		if sub.HasRateLimit() {
 			v.marksRead = make(map[queue.Offset]bool)

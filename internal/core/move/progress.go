@@ -24,7 +24,7 @@ func (s *Mover) KeepProgress(ctx context.Context, msgs []Message) error {
 	for i := range msgs {
 		job := msgs[i].Continues
 		id, _ := batch.Headers(msgs[i].Loc.Ref.Headers).Get(queue.HeaderJobID)
-		if first, err := queue.ParseMessageID(id); err == nil && job != nil && job.Subscription.JobQueue {
+		if first, err := queue.ParseMessageID(id); err == nil && job != nil && job.Subscription.Policy().KeepsProgress {
 			records, copies = cmp.Or(records, cursors.NewJobRecords(job.Subscription)), append(copies, copied{job, first})
 			records.WantProgress(job.ID)
 		}

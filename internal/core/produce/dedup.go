@@ -181,7 +181,7 @@ func (d *deduplicator) findDuplicates(ctx context.Context, waits int) (err error
 	if err == nil {
 		err = d.findCancelled(ctx)
 	}
-	if err == nil && d.topic.HoldsJobs() {
+	if err == nil && d.topic.Topic.HoldsJobs() {
 		return d.findQueueWideDuplicates(ctx, waits)
 	}
 	if err != nil || !d.req.dedupBothScopes {
@@ -235,7 +235,7 @@ func (d *deduplicator) findDuplicatesUnder(
 		}
 	}
 	outcomes, err := d.outcomesOf(ctx, reserved, waits)
-	if err == nil && d.topic.HoldsJobs() {
+	if err == nil && d.topic.Topic.HoldsJobs() {
 		err = d.omitFreedIDs(ctx, reserved, outcomes)
 	}
 	if err != nil {

@@ -34,7 +34,7 @@ func (t *jobTrace) hasOffset() bool { return t.id.Segment != "" }
 // requestID returns the record.Dedup.RequestID of a request's records. All attempts of an idempotent send to a job queue have the
 // same one, so that a retry does not bring back a job that has been cancelled since.
 func (d *deduplicator) requestID() uint64 {
-	if d.plan.idempotent && d.topic.HoldsJobs() {
+	if d.plan.idempotent && d.topic.Topic.HoldsJobs() {
 		return max(binary.LittleEndian.Uint64(d.plan.nonce[:]), 1)
 	}
 	return d.req.dedupRequestID
@@ -74,7 +74,7 @@ func (d *deduplicator) omitFreedIDs(ctx context.Context, records map[int]*record
 // workers returns the job queue's subscription, or nil if that has been deleted.
 func (a *attempt) workers() *record.Subscription {
 	for _, sub := range a.topic.Subscriptions {
-		if sub.JobQueue {
+		if sub.Policy().Cancellable {
 			return sub
 		}
 	}

@@ -232,7 +232,7 @@ func (p planner) setDedupID(pos int, rec *batch.Record, scope []byte) {
 		r.err = queue.Invalid("dedup_id", nil, "cannot be combined with %s on a topic with a dedup_window", fieldExpectedOffset)
 	default:
 		r.dedupHash, r.neverDuplicate, p.hasDedupIDs = record.DedupHash(rec.DedupID, scope), isCopy, true
-		if p.topic.HoldsJobs() {
+		if p.topic.Topic.HoldsJobs() {
 			r.queueWideHash, r.key = r.dedupHash, record.HashKey(rec.Key)
 			r.dedupHash = record.JobDedupHash(rec.DedupID, rec.Key)
 		}

@@ -177,7 +177,7 @@ func (m *measurement) cancelledFrom(
 	ctx context.Context, sub *record.Subscription, seg queue.SegmentID, from queue.Offset,
 ) (cancelled []record.OffsetRange, _ error) {
 	end := m.views[seg].Head.Next
-	if !sub.JobQueue || from >= end {
+	if !sub.Policy().Cancellable || from >= end {
 		return nil, nil
 	}
 	for marks, err := range m.Cursors.MarksIn(ctx, sub, seg, record.OffsetRange{Lo: from, Hi: end}) {
@@ -199,7 +199,7 @@ func (m *measurement) readHeads(ctx context.Context, segments []*record.Segment)
 	m.records += len(heads)
 	m.views = make(map[queue.SegmentID]*logview.View, len(segments))
 	sizes := make(map[queue.SegmentID]*sizeIndex, len(segments))
-	freesBehindStart := catalog.FreesFinishedJobs(m.topic.Topic) || catalog.FreesSpentLetters(m.topic.Topic)
+	freesBehindStart := m.topic.Topic.FreesFinishedJobs() || m.topic.Topic.FreesSpentLetters()
 	for i, seg := range segments {
 		v := m.Views.NewView(m.topic, seg, m.now)
 		v.Head = heads[i]

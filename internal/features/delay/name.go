@@ -51,7 +51,7 @@ func (s *Service) dedupKeys(ctx context.Context, m *catalog.Map, loc Location) (
 	if len(rec.Key) > 0 { // the message does not say whether its ID applies only to its key
 		keys = append(keys, record.DedupKey(topic, record.DedupHash(rec.DedupID, rec.Key)))
 	}
-	if m.HoldsJobs() {
+	if m.Topic.HoldsJobs() {
 		keys = append(keys, record.DedupKey(topic, record.JobDedupHash(rec.DedupID, rec.Key)))
 	}
 	return keys, nil

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -251,7 +250,7 @@ func (q *query) describe(msg backlog.PendingMessage) Outcome {
 	case backlog.MessageFinished:
 		out.State, out.Detail = wire.JobFinished, detailNoResult
 		switch {
-		case q.topic.Topic.Config.Attributes[catalog.BackfillCancelled] != "":
+		case q.topic.Topic.Config.Attributes[record.BackfillCancelled] != "":
 			out.Detail = detailBackfillCancel
 		case q.sub.JobQueue:
 			out.Detail = detailNoRecord

@@ -31,7 +31,7 @@ func IsKeyError(err error) bool {
 
 // ValidateKey returns Invalid if a lookup or a cancellation cannot have that key.
 func ValidateKey(m *catalog.Map, key []byte) error {
-	if len(key) > 0 && !m.HoldsJobs() {
+	if len(key) > 0 && !m.Topic.HoldsJobs() {
 		return queue.Invalid("key", nil, "selects a name only in a job queue; the names of this topic apply to all keys")
 	}
 	return nil
@@ -39,7 +39,7 @@ func ValidateKey(m *catalog.Map, key []byte) error {
 
 // hashOf returns the hash of the dedup record that a request with a name and a key writes.
 func hashOf(m *catalog.Map, name string, key []byte) string {
-	if m.HoldsJobs() {
+	if m.Topic.HoldsJobs() {
 		return record.JobDedupHash([]byte(name), key)
 	}
 	return record.DedupHash([]byte(name), nil)
@@ -47,7 +47,7 @@ func hashOf(m *catalog.Map, name string, key []byte) string {
 
 // keyOf returns the key that a message will have.
 func keyOf(m *catalog.Map, msg *produce.Message) []byte {
-	if len(msg.Key) > 0 || !m.HoldsJobs() {
+	if len(msg.Key) > 0 || !m.Topic.HoldsJobs() {
 		return msg.Key
 	}
 	key, _ := m.Rule.Key(msg.Body, msg.Headers)
@@ -57,7 +57,7 @@ func keyOf(m *catalog.Map, msg *produce.Message) []byte {
 // findOthers sets st.others. It makes no store call outside job queues, or for a request with a key to a queue of format 12.
 func (s *Service) findOthers(ctx context.Context, st *state) error {
 	switch {
-	case !st.topic.HoldsJobs():
+	case !st.topic.Topic.HoldsJobs():
 		return nil
 	case len(st.key) == 0:
 		return s.findOnlyKey(ctx, st)

@@ -50,7 +50,7 @@ func nameOf(row *outboxdb.Row) messageName {
 // scopeIn returns the scope of a row's name in a topic. If that does not exist, it may yet be created as a job queue.
 func scopeIn(topic *catalog.Map, row *outboxdb.Row) outboxdb.NameScope {
 	switch {
-	case row.DedupID == "", topic != nil && !topic.HoldsJobs():
+	case row.DedupID == "", topic != nil && !topic.Topic.HoldsJobs():
 		return outboxdb.ScopeTopic
 	case topic != nil && row.Key == "" && topic.Topic.Config.PartitionKey != "":
 		return outboxdb.ScopeAlone

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -17,7 +16,7 @@ import (
 const passGrid = 10 * time.Minute
 
 func (t *Step) marksSpent() bool {
-	return !t.req.DryRun && catalog.FreesSpentLetters(t.req.Topic.Topic)
+	return !t.req.DryRun && t.req.Topic.Topic.FreesSpentLetters()
 }
 
 // leavesBlock reports whether a message would need a second record of marks. A step writes only one.

@@ -110,7 +110,7 @@ func (r *checker) checkTopic(
 		t.notices = diagnose.Notices(st.Topic, st.Subscriptions[record.SQSSubscription])
 	}
 	t.SNS = st.Topic.Config.SNS != nil
-	t.jobQueueID = catalog.JobQueueMarkOf(st.Topic).ID
+	t.jobQueueID = st.Topic.JobQueueMark().ID
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))
 	t.Subscriptions, t.SubscriptionCount = currentSubscriptions(&t, st.Map, shown.quota)
 	t.hasDamagedSubscriptions = len(st.DamagedSubscriptions) > 0

@@ -66,7 +66,7 @@ func (n *renamer) topic(original *record.Topic, name string, now queue.Millis) *
 	t.ID, t.Name = n.id, name
 	t.Start.Marks = renameKeys(n, original.Start.Marks)
 	t.Links, t.Forks, t.Depth = nil, nil, 0
-	if mark := catalog.JobQueueMarkOf(original); mark.Part == catalog.PartJobs { // an older mark relies on the topic's ID
+	if mark := original.JobQueueMark(); mark.Part == record.PartJobs { // an older mark relies on the topic's ID
 		t.Config.Attributes = mark.AddTo(t.Config.Attributes)
 	}
 	t.AgeRaised = 0 // no body is in a payload record, so none expires early

@@ -162,11 +162,11 @@ func (s *State) read(ctx context.Context, sys *system.System, item reconcile.Ite
 }
 
 func (s *State) readJobQueue(ctx context.Context, sys *system.System) error {
-	if catalog.JobQueueMarkOf(s.Topic.Topic).Part != catalog.PartJobs {
+	if s.Topic.Topic.JobQueueMark().Part != record.PartJobs {
 		return &queue.Error{Op: "read job queue", Subject: s.Topic.Name, Kind: queue.KindNotFound, Message: "the topic is no job queue"}
 	}
 	s.Values.addTopic(s.Topic.Topic.Config)
-	s.Values.addLabels(attributePrefix, catalog.WithoutJobQueueMark(s.Topic.Topic))
+	s.Values.addLabels(attributePrefix, s.Topic.Topic.WithoutJobQueueMark())
 	if err := s.readSubscription(ctx, sys, reconcile.Subscription, wire.JobQueueSubscription); err != nil {
 		return err
 	}

@@ -2,7 +2,7 @@ package record
 
 import "time"
 
-// Policy is all that the code in internal/core knows of a subscription's trigger and completion topic. A feature that changes
+// Policy is all that the code in internal/core knows of a subscription's trigger, completion topic and job queue. A feature that changes
 // delivery sets one of its fields, or adds one that names the effect. tools/checks keeps the core from reading those settings itself.
 type Policy struct {
 	// Dispatched says that one dispatcher makes all claims, instead of competing consumers.
@@ -17,6 +17,8 @@ type Policy struct {
 	CountsOutcomes bool
 	// IndexesAcks says that even an ack without a result is written to the job index.
 	IndexesAcks bool
+	// Cancellable says that messages have cancel marks, and KeepsProgress that their consumers can store progress.
+	Cancellable, KeepsProgress bool
 	// ReportsEnd says that a claim which reaches the end of a sealed topic must report that before it responds.
 	ReportsEnd bool
 	// MayReplay says that a seek has begun a further round, which may reach jobs that have ended before.
@@ -34,6 +36,8 @@ func (s *Subscription) Policy() Policy {
 		DispatcherFilterBytes: s.Trigger.FilterBytes(),
 		CountsOutcomes:        s.CountsJobs(),
 		IndexesAcks:           s.JobQueue && s.ResultLookup > 0,
+		Cancellable:           s.JobQueue,
+		KeepsProgress:         s.JobQueue,
 		ReportsEnd:            s.AwaitsAnnouncement(),
 		MayReplay:             s.Round.Number > 1,
 		trigger:               s.Trigger,

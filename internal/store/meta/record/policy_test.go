@@ -23,10 +23,14 @@ func TestPolicy(t *testing.T) {
 		"asynchronous trigger": {
 			sub: triggered(func(t *Trigger) { t.Mode = queue.TriggerAsync }), want: Policy{Dispatched: true, LongClaims: true}, releaseDelay: time.Second,
 		},
-		"forward":         {sub: triggered(func(t *Trigger) { t.Topic = "to" }), want: Policy{Dispatched: true, Forwards: true}},
-		"filter policy":   {sub: triggered(func(t *Trigger) { t.SNS.FilterPolicy = "{}" }), want: Policy{Dispatched: true, DispatcherFilterBytes: 2}},
-		"round":           {sub: Subscription{Round: Round{ID: "r"}}, want: Policy{CountsOutcomes: true, ReportsEnd: true}},
-		"second round":    {sub: Subscription{Round: Round{ID: "r", Number: 2, Announced: 1}}, want: Policy{CountsOutcomes: true, MayReplay: true}},
+		"forward":       {sub: triggered(func(t *Trigger) { t.Topic = "to" }), want: Policy{Dispatched: true, Forwards: true}},
+		"filter policy": {sub: triggered(func(t *Trigger) { t.SNS.FilterPolicy = "{}" }), want: Policy{Dispatched: true, DispatcherFilterBytes: 2}},
+		"round":         {sub: Subscription{Round: Round{ID: "r"}}, want: Policy{CountsOutcomes: true, ReportsEnd: true}},
+		"second round":  {sub: Subscription{Round: Round{ID: "r", Number: 2, Announced: 1}}, want: Policy{CountsOutcomes: true, MayReplay: true}},
+		"job queue": {
+			sub:  Subscription{JobQueue: true, SubscriptionConfig: SubscriptionConfig{ResultLookup: time.Hour}},
+			want: Policy{IndexesAcks: true, Cancellable: true, KeepsProgress: true},
+		},
 		"announced round": {sub: Subscription{Round: Round{ID: "r", Announced: 1}}, want: Policy{CountsOutcomes: true}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/jobqueue"
-	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -56,7 +56,7 @@ func deletableQueue(ctx context.Context, s *app.Connection, name string) (*clien
 	}
 	refusal := &queue.Error{Kind: queue.KindConflict, Code: queue.CodeNotJobQueue}
 	switch mark := jobqueue.MarkOf(t); {
-	case mark.Part != catalog.PartJobs:
+	case mark.Part != record.PartJobs:
 		refusal.Message = name + " is a link, or a topic that is not a job queue"
 	case mark.Backfill:
 		refusal.Message = name + " is a backfill; delete it with: " + render.CommandOn("backfill remove", name, "")

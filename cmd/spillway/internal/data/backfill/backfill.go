@@ -18,8 +18,8 @@ import (
 	"fmt"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/jobqueue"
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -38,7 +38,7 @@ type Backfill struct {
 
 	client *client.Client
 	topic  *client.Topic
-	mark   catalog.JobQueueMark
+	mark   record.JobQueueMark
 }
 
 // ErrNotBackfill is wrapped by the error for a topic that exists, but is not a backfill.
@@ -51,7 +51,7 @@ func Open(ctx context.Context, c *client.Client, name string) (*Backfill, error)
 		return nil, err
 	}
 	mark := jobqueue.MarkOf(t)
-	if !mark.Backfill || mark.Part != catalog.PartJobs {
+	if !mark.Backfill || mark.Part != record.PartJobs {
 		return nil, conflictf("topic %s exists, but %w", name, ErrNotBackfill)
 	}
 	return &Backfill{Name: name, Jobs: mark.Jobs, RetryOf: mark.RetryOf, client: c, topic: t, mark: mark}, nil
@@ -88,7 +88,7 @@ func (b *Backfill) announce(ctx context.Context, attribute string) error {
 }
 
 func (b *Backfill) checkNotRemoving() error {
-	if b.attribute(catalog.BackfillRemoving) != "" {
+	if b.attribute(record.BackfillRemoving) != "" {
 		return conflictf("backfill %s was partly removed; to finish that: spillway backfill remove %s", b.Name, b.Name)
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/units"
-	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -106,7 +106,7 @@ func warnOfLimits(ctx context.Context, c *client.Client, companion topics.Compan
 	if !t.Unbounded {
 		warn(fmt.Sprintf("topic %s has a retention, which also drops what this backfill stores there", name))
 	}
-	if limit := valueOr(t.Config.MaxBacklogBytes, 0); limit > 0 && companion.Part == catalog.PartResults {
+	if limit := valueOr(t.Config.MaxBacklogBytes, 0); limit > 0 && companion.Part == record.PartResults {
 		warn(fmt.Sprintf("the backfill waits whenever topic %s has %s of unread results", name, units.FormatBytes(float64(limit))))
 	}
 	return nil
@@ -171,8 +171,8 @@ func (b *Backfill) RecreateTopics(ctx context.Context, s *Status, warn func(text
 	if s.HasEnded() || s.State == wire.JobQueueRemoving || s.State == wire.JobQueueSubscriptionDeleted {
 		return nil
 	}
-	content := map[catalog.JobQueuePart]string{
-		catalog.PartResults: "results", catalog.PartDeadLetters: "failures", catalog.PartAnnouncements: "announcements",
+	content := map[record.JobQueuePart]string{
+		record.PartResults: "results", record.PartDeadLetters: "failures", record.PartAnnouncements: "announcements",
 	}
 	var warnings []string
 	for _, c := range topics.Companions() {

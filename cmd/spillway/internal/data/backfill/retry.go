@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -40,16 +40,16 @@ func (b *Backfill) CheckRetryOf(source *Backfill) error {
 
 // SetRetry records the name of the backfill that is about to retry this one's failures.
 func (b *Backfill) SetRetry(ctx context.Context, name string) error {
-	if b.attribute(catalog.BackfillRetriedAs) == name {
+	if b.attribute(record.BackfillRetriedAs) == name {
 		return nil
 	}
-	_, err := b.client.UpdateTopic(ctx, b.Name, client.TopicPatch{Attributes: map[string]*string{catalog.BackfillRetriedAs: &name}})
+	_, err := b.client.UpdateTopic(ctx, b.Name, client.TopicPatch{Attributes: map[string]*string{record.BackfillRetriedAs: &name}})
 	return err
 }
 
 // retry returns the latest backfill that has retried this one's failures, or nil if there is none that the caller may see.
 func (b *Backfill) retry(ctx context.Context) (*Backfill, error) {
-	name := b.attribute(catalog.BackfillRetriedAs)
+	name := b.attribute(record.BackfillRetriedAs)
 	if name == "" {
 		return nil, nil
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/jobqueue"
-	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -20,7 +20,7 @@ func (b *Backfill) Cancel(ctx context.Context) error {
 	if err := current.Configure(ctx, Options{}); err != nil {
 		return err
 	}
-	if err := current.announce(ctx, catalog.BackfillCancelled); err != nil {
+	if err := current.announce(ctx, record.BackfillCancelled); err != nil {
 		return err
 	}
 	// The seal stops every sender, so no job arrives after the purge, and the purge is safe to repeat.
@@ -56,7 +56,7 @@ func (b *Backfill) Remove(ctx context.Context) error {
 	if err := current.checkResultsAreOwn(ctx); err != nil {
 		return err
 	}
-	if err := current.announce(ctx, catalog.BackfillRemoving); err != nil {
+	if err := current.announce(ctx, record.BackfillRemoving); err != nil {
 		return err
 	}
 	_, err = jobqueue.Delete(ctx, b.client, current.topic)

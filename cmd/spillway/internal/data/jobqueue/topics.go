@@ -6,16 +6,16 @@ import (
 	"errors"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
-	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
 // MarkOf returns the mark of t if that is its own. A link shows the attributes of its target.
-func MarkOf(t *client.Topic) catalog.JobQueueMark {
+func MarkOf(t *client.Topic) record.JobQueueMark {
 	if t.Fork != nil || t.Link != nil {
-		return catalog.JobQueueMark{}
+		return record.JobQueueMark{}
 	}
-	return catalog.ParseJobQueueMark(t.ID, t.Config.Attributes)
+	return record.ParseJobQueueMark(t.ID, t.Config.Attributes)
 }
 
 // OwnTopics returns the companions that a queue has created and that have its name with their suffix, followed by jobs. The name

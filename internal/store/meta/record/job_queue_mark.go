@@ -1,16 +1,15 @@
-package catalog
+package record
 
 import (
 	"maps"
 	"strconv"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // The attributes that mark the topics of a job queue (docs/internals/formats.md#52-topics).
 const (
-	// OriginAttribute is OriginJobQueue, OriginBackfill, or record.SQSSubscription for a topic that was created as an SQS queue.
+	// OriginAttribute is OriginJobQueue, OriginBackfill, or SQSSubscription for a topic that was created as an SQS queue.
 	OriginAttribute = "created-by"
 	OriginJobQueue  = "job-queue"
 	OriginBackfill  = "backfill"
@@ -84,8 +83,8 @@ func ParseJobQueueMark(topic queue.TopicID, attributes map[string]string) JobQue
 	return m
 }
 
-// JobQueueMarkOf returns the mark of a topic.
-func JobQueueMarkOf(t *record.Topic) JobQueueMark {
+// JobQueueMark returns the mark of a topic.
+func (t *Topic) JobQueueMark() JobQueueMark {
 	if t.Depth > 0 {
 		return JobQueueMark{}
 	}
@@ -113,8 +112,8 @@ func (m JobQueueMark) AddTo(attributes map[string]string) map[string]string {
 }
 
 // WithoutJobQueueMark returns the attributes of a topic, except for those that tie it to a job queue.
-func WithoutJobQueueMark(t *record.Topic) map[string]string {
-	mark, out := JobQueueMarkOf(t), maps.Clone(t.Config.Attributes)
+func (t *Topic) WithoutJobQueueMark() map[string]string {
+	mark, out := t.JobQueueMark(), maps.Clone(t.Config.Attributes)
 	if mark.ID != "" {
 		for name := range mark.AddTo(nil) {
 			delete(out, name)
@@ -128,22 +127,31 @@ func (m JobQueueMark) Owns(other JobQueueMark) bool {
 	return m.ID != "" && other.ID == m.ID && other.Part != PartJobs
 }
 
-// NeedsNoSubscription reports whether retention.consumed also applies while a topic has no subscription. Otherwise the topic
-// waits for its first one. An SNS subscription starts at the end, and the results of a job queue are read by lookups.
-func NeedsNoSubscription(t *record.Topic) bool {
-	return t.ServesSNS() || JobQueueMarkOf(t).Part == PartResults
+// The following methods are to a topic what Policy is to a subscription: the core reads them instead of the mark.
+
+// HoldsJobs reports whether each message of the topic is a job. Each key then has its own dedup IDs and names.
+func (t *Topic) HoldsJobs() bool {
+	attributes := t.Config.Attributes
+	return attributes[attrQueuePart] == string(PartJobs) && attributes[attrQueueID] != "" && t.Depth == 0
 }
+
+// ServesLookups reports whether the topic's messages are results that lookups read, without a subscription.
+func (t *Topic) ServesLookups() bool { return t.JobQueueMark().Part == PartResults }
+
+// NeedsNoSubscription reports whether retention.consumed also applies while a topic has no subscription. Otherwise the topic
+// waits for its first one. An SNS subscription starts at the end.
+func (t *Topic) NeedsNoSubscription() bool { return t.ServesSNS() || t.ServesLookups() }
 
 // FreesFinishedJobs reports whether retention.consumed frees a topic's finished messages even behind an unfinished one. That would
 // bring back the earlier values of their keys in a topic with compaction.
-func FreesFinishedJobs(t *record.Topic) bool {
-	return t.Config.Retention.Consumed > 0 && freesOutOfOrder(t, PartJobs)
+func (t *Topic) FreesFinishedJobs() bool {
+	return t.Config.Retention.Consumed > 0 && t.freesOutOfOrder(PartJobs)
 }
 
 // FreesSpentLetters reports whether a topic frees the dead letters that were retried, redriven or discarded.
-func FreesSpentLetters(t *record.Topic) bool { return freesOutOfOrder(t, PartDeadLetters) }
+func (t *Topic) FreesSpentLetters() bool { return t.freesOutOfOrder(PartDeadLetters) }
 
-func freesOutOfOrder(t *record.Topic, part JobQueuePart) bool {
-	mark := JobQueueMarkOf(t)
+func (t *Topic) freesOutOfOrder(part JobQueuePart) bool {
+	mark := t.JobQueueMark()
 	return mark.Part == part && !mark.Backfill && t.Config.Compaction == ""
 }

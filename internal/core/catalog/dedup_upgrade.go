@@ -12,12 +12,6 @@ import (
 // upgradeSlack covers the processes of an older version that still run, and the retries of their requests.
 const upgradeSlack = queue.ProducerWindow + 10*time.Minute
 
-// HoldsJobs reports whether the topic has the jobs of a job queue. Each key then has its own dedup IDs and names.
-func (m *Map) HoldsJobs() bool {
-	attributes := m.Topic.Config.Attributes
-	return attributes[attrQueuePart] == string(PartJobs) && attributes[attrQueueID] != "" && m.Topic.Depth == 0
-}
-
 // NoteQueueWideDedupEnd gives an older job queue its record.Topic.QueueWideDedupEnd, unless it has one.
 func (s *Service) NoteQueueWideDedupEnd(ctx context.Context, m *Map) error {
 	defer s.cache.invalidateID(m.ID())
