@@ -2,7 +2,7 @@ package system
 
 import (
 	"github.com/spillway-mq/spillway/internal/core/longpoll"
-	"github.com/spillway-mq/spillway/internal/features/lookup"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/lookup"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )

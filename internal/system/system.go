@@ -30,17 +30,17 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/quota"
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/features/activity"
-	"github.com/spillway-mq/spillway/internal/features/cancel"
-	"github.com/spillway-mq/spillway/internal/features/completion"
 	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/features/history"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/completion"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/lookup"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/internal/features/logread"
-	"github.com/spillway-mq/spillway/internal/features/lookup"
 	"github.com/spillway-mq/spillway/internal/features/named"
 	"github.com/spillway-mq/spillway/internal/features/readers"
 	"github.com/spillway-mq/spillway/internal/features/redrive"
 	"github.com/spillway-mq/spillway/internal/features/reroute"
-	"github.com/spillway-mq/spillway/internal/features/result"
 	"github.com/spillway-mq/spillway/internal/features/schedule"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
@@ -170,7 +170,7 @@ type System struct {
 	Consume   *consume.Service
 	LogRead   *logread.Service
 	Lookup    *lookup.Service
-	Cancel    *cancel.Service
+	JobQueues *jobqueue.Service
 	Backlog   *backlog.Service
 	Quota     *quota.Service
 	Delay     *delay.Service
@@ -330,7 +330,6 @@ func New(d Deps) *System {
 		Meta: d.Meta, Catalog: s.Catalog, Views: views, LogRead: s.LogRead, Backlog: s.Backlog, Delay: s.Delay, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock,
 		PaidWaits: d.Profile.ProcessPerRequest,
 	})
-	s.Cancel = cancel.New(cancel.Deps{Lookup: s.Lookup, Backlog: s.Backlog, Delay: s.Delay, IDs: d.IDs})
 	rerouter := reroute.New(reroute.Deps{
 		Meta: d.Meta, Log: log, Views: views, Cursors: cursors, Mover: mover, Clock: d.Clock,
 		Finished: s.Consume.Finished,
@@ -354,6 +353,9 @@ func New(d Deps) *System {
 	}
 	s.Completion = completion.New(completion.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Consume: s.Consume, Backlog: s.Backlog, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
+	})
+	s.JobQueues = jobqueue.New(jobqueue.Deps{
+		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, Backlog: s.Backlog, Delay: s.Delay, Lookup: s.Lookup, Completion: s.Completion, IDs: d.IDs, Clock: d.Clock,
 	})
 	s.Results = result.New(result.Deps{
 		Backlog: s.Backlog, Catalog: s.Catalog, Consume: s.Consume, Produce: s.Produce, Quota: s.Quota, Refusals: d.refusals,
@@ -389,7 +391,7 @@ func New(d Deps) *System {
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
 		Meta: d.Meta, Damage: s.Damage, Catalog: s.Catalog, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
-		Rates: s.Consume.Rates, Quota: s.Quota, Readers: s.Readers, Results: s.Results,
+		Rates: s.Consume.Rates, Quota: s.Quota, Readers: s.Readers, Results: s.Results, JobQueues: s.JobQueues,
 	})
 	s.Diagnose.DefaultMaxLatency = d.DefaultMaxLatency
 	s.Maintenance = maintenance.New(maintenance.Deps{

@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -88,7 +89,7 @@ func (f *freeing) next() {
 		Subscription: wire.SubscriptionConfig{VisibilityTimeout: new(5.0), MaxInFlightPerKey: new(3 * w.rng.IntN(2))},
 	}
 	f.await(f.call("create-job-queue", func(ctx context.Context, s *system.System) error {
-		_, _, err := s.Topics.CreateJobQueue(ctx, jobQueueName, topics.JobQueueRequest{JobQueueConfig: config})
+		_, _, err := s.JobQueues.Create(ctx, jobQueueName, jobqueue.Request{JobQueueConfig: config})
 		return err
 	}, nil))
 	for _, of := range append([]scope{{jobQueueDead, "redrive"}}, f.subs[1:]...) {
@@ -202,7 +203,7 @@ func (f *freeing) cancel() bool {
 	}
 	f.cancelled[job.uid] = true
 	return f.call("cancel "+job.id.String(), func(ctx context.Context, s *system.System) error {
-		_, err := s.Cancel.Cancel(ctx, jobQueueName, job.id.String())
+		_, err := s.JobQueues.Cancel(ctx, jobQueueName, job.id.String())
 		return err
 	}, nil)
 }

@@ -15,7 +15,7 @@ const (
 // videosSettings describes the settings of the job queue videos that have their own defaults, and how long it keeps its results.
 func (d *deployment) videosSettings() string {
 	d.t.Helper()
-	q, err := d.sys.Topics.ReadJobQueue(d.t.Context(), "videos")
+	q, err := d.sys.JobQueues.Read(d.t.Context(), "videos")
 	d.must(err)
 	results, err := d.sys.Catalog.Reload(d.t.Context(), "videos.results")
 	d.must(err)

@@ -26,7 +26,7 @@ func matchExistingTopic(name string, have, want Config, named wire.TopicPatch) e
 		have.Delays = want.Delays // see matchUnsetDelays
 	}
 	diffs := differences(TopicSettings(&have, new(wire.TopicPatch)), TopicSettings(&want, &named))
-	diffs = append(diffs, attributeDifferences(have, want)...)
+	diffs = append(diffs, AttributeDifferences(have, want)...)
 	if len(diffs) == 0 {
 		return nil
 	}
@@ -36,7 +36,8 @@ func matchExistingTopic(name string, have, want Config, named wire.TopicPatch) e
 	}
 }
 
-func attributeDifferences(have, want Config) (diffs []string) {
+// AttributeDifferences lists the attributes of want that have lacks.
+func AttributeDifferences(have, want Config) (diffs []string) {
 	for _, key := range slices.Sorted(maps.Keys(want.Attributes)) {
 		stored, requested := "unset", strconv.Quote(want.Attributes[key])
 		if value, ok := have.Attributes[key]; ok {
@@ -67,7 +68,7 @@ func (s *Service) matchUnsetDelays(ctx context.Context, name string, existing St
 func (s *Service) matchExistingSubscription(
 	ctx context.Context, m *catalog.Map, stored, want *record.Subscription, named wire.SubscriptionConfig,
 ) (*record.Subscription, error) {
-	have, diffs, err := s.compareExistingSubscription(ctx, m, stored, want, named)
+	have, diffs, err := s.CompareExistingSubscription(ctx, m, stored, want, named)
 	if err != nil || len(diffs) == 0 {
 		return have, err
 	}
@@ -78,9 +79,9 @@ func (s *Service) matchExistingSubscription(
 	}
 }
 
-// compareExistingSubscription returns the stored subscription with the current names of its topics, and how it differs from the request.
+// CompareExistingSubscription returns the stored subscription with the current names of its topics, and how it differs from the request.
 // The request may name such a topic by its original name or by a current one.
-func (s *Service) compareExistingSubscription(
+func (s *Service) CompareExistingSubscription(
 	ctx context.Context, m *catalog.Map, stored, want *record.Subscription, named wire.SubscriptionConfig,
 ) (have *record.Subscription, diffs []string, err error) {
 	for _, role := range record.ReferenceRoles() {
@@ -91,7 +92,7 @@ func (s *Service) compareExistingSubscription(
 			return nil, nil, err
 		}
 	}
-	if have, err = s.withCurrentNames(ctx, m, stored); err != nil {
+	if have, err = s.WithCurrentNames(ctx, m, stored); err != nil {
 		return nil, nil, err
 	}
 	for _, role := range record.ReferenceRoles() {
@@ -126,10 +127,10 @@ func subscriptionDifferences(scope record.Scope, have, want *record.Subscription
 func differences(existing, requested []Setting) (diffs []string) {
 	for i, want := range requested {
 		have, named := existing[i], want.isNamed()
-		if !named && !want.AlwaysCompared || want.Field.matches(have.Field) || want.comparedValue() == have.comparedValue() {
+		if !named && !want.AlwaysCompared || want.Field.matches(have.Field) || want.ComparedValue() == have.ComparedValue() {
 			continue
 		}
-		diff := difference(want.Name, have.comparedValue(), want.comparedValue())
+		diff := want.DifferenceFrom(have)
 		if !named {
 			diff += ", the default, which applies because the request omits it"
 		}
@@ -144,11 +145,17 @@ func (s Setting) isNamed() bool {
 	return isSet && (!s.Advisory || !s.Field.isZero())
 }
 
-func (s Setting) comparedValue() string {
+// ComparedValue returns the stored value as JSON, in the form in which equal settings are equal.
+func (s Setting) ComparedValue() string {
 	if s.ZeroEquals != "" && s.Field.isZero() {
 		return s.ZeroEquals
 	}
 	return s.Field.StoredJSON()
+}
+
+// DifferenceFrom describes how the same row of an existing config differs.
+func (s Setting) DifferenceFrom(have Setting) string {
+	return difference(s.Name, have.ComparedValue(), s.ComparedValue())
 }
 
 func difference(name, have, want string) string {

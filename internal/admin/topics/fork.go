@@ -84,7 +84,7 @@ func (s *Service) matchExistingFork(ctx context.Context, parent *catalog.Map, ta
 			return err
 		}
 	}
-	return nameTaken(ctx, "fork topic", taken.Name)
+	return NameTakenError(ctx, "fork topic", taken.Name)
 }
 
 // planFork returns the transaction that creates a fork. It is conditional on the parent's record as it was before the

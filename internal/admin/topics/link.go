@@ -39,7 +39,7 @@ func (s *Service) Link(ctx context.Context, name, target string) (link Link, cre
 			return nil, err
 		}
 		if old != nil && !old.IsLink() {
-			return nil, nameTaken(ctx, "link topic", old.Name)
+			return nil, NameTakenError(ctx, "link topic", old.Name)
 		}
 		m, err := s.catalog.Reload(ctx, target)
 		if queue.Is(err, queue.KindNotFound) {

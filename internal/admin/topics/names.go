@@ -52,20 +52,22 @@ func (s *Service) reloadDirect(ctx context.Context, op, name string) (*catalog.M
 	case err != nil:
 		return nil, err
 	case m.Via != "":
-		return nil, linkError(ctx, op, name, m.Name)
+		return nil, LinkError(ctx, op, name, m.Name)
 	case m.Name != name:
 		return nil, catalog.NotFoundError(op, name, nil) // renamed just now
 	}
 	return m, nil
 }
 
-func linkError(ctx context.Context, op, name, target string) error {
+// LinkError refuses a link in place of its topic.
+func LinkError(ctx context.Context, op, name, target string) error {
 	e := queue.Invalid("topic", nil, "%q is a link to %q; use the topic's own name, or repoint or delete the link", name, catalog.CallerOf(ctx).Visible.Redact(target))
 	e.Op, e.Subject = op, name
 	return e
 }
 
-func nameTaken(ctx context.Context, op string, by *record.Name) error {
+// NameTakenError refuses a name that a topic or link has.
+func NameTakenError(ctx context.Context, op string, by *record.Name) error {
 	what := "a topic"
 	if by.IsLink() {
 		what = fmt.Sprintf("a link to %q", catalog.CallerOf(ctx).Visible.Redact(by.Link))

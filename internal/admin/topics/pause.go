@@ -47,7 +47,7 @@ func (s *Service) PauseSubscription(ctx context.Context, topic, name string, pau
 	}
 	sub := m.Subscriptions[name]
 	if sub != nil && sub.Paused == paused {
-		sub, err = s.withCurrentNames(ctx, m, sub)
+		sub, err = s.WithCurrentNames(ctx, m, sub)
 	} else {
 		call := subscriptionCall{op: "pause subscription", topic: topic, name: name}
 		sub, err = s.changeSubscription(ctx, call, func(sub *record.Subscription) error {

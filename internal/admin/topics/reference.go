@@ -10,8 +10,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// withCurrentNames returns the subscription with the current names and IDs of the topics that it refers to.
-func (s *Service) withCurrentNames(ctx context.Context, m *catalog.Map, sub *record.Subscription) (*record.Subscription, error) {
+// WithCurrentNames returns the subscription with the current names and IDs of the topics that it refers to.
+func (s *Service) WithCurrentNames(ctx context.Context, m *catalog.Map, sub *record.Subscription) (*record.Subscription, error) {
 	current := sub
 	for _, role := range record.ReferenceRoles() {
 		if sub.Reference(role).Name == "" {
@@ -65,8 +65,8 @@ func (s *Service) setReference(ctx context.Context, source *catalog.Map, sub *re
 	return cmp.Or(CheckScope(ctx, what, source), CheckDestination(ctx, what, target))
 }
 
-// withResultDestinations returns the context in which to set the reference with a role; see NewSubscription.ResultDestinations.
-func withResultDestinations(ctx context.Context, role record.ReferenceRole, destinations record.Scope) context.Context {
+// WithResultDestinations returns the context in which to set the reference with a role; see NewSubscription.ResultDestinations.
+func WithResultDestinations(ctx context.Context, role record.ReferenceRole, destinations record.Scope) context.Context {
 	if destinations == "" || role == record.RoleDeadLetter {
 		return ctx
 	}
@@ -84,7 +84,7 @@ func (s *Service) updateReferences(
 			return err
 		}
 	}
-	ctx = withResultDestinations(ctx, record.RoleResult, destinations)
+	ctx = WithResultDestinations(ctx, record.RoleResult, destinations)
 	if patch.ResultTopic != nil {
 		if err := s.setReference(ctx, m, sub, record.RoleResult); err != nil {
 			return err

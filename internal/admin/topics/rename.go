@@ -89,11 +89,11 @@ func (s *Service) planRename(ctx context.Context, name, to string, leaveLink boo
 	case old == nil:
 		return nil, nil, catalog.NotFoundError(op, name, nil)
 	case old.IsLink():
-		return nil, nil, linkError(ctx, op, name, old.Link)
+		return nil, nil, LinkError(ctx, op, name, old.Link)
 	case next != nil && next.Topic == old.Topic && name != to:
 		return nil, nil, errTornRead // renamed between the two reads
 	case next != nil:
-		return nil, nil, nameTaken(ctx, op, next.Name)
+		return nil, nil, NameTakenError(ctx, op, next.Name)
 	}
 	now := s.clock.Millis()
 	topic, moved := old.topic.Revised(now), *old.Name

@@ -14,8 +14,8 @@ import (
 // schedules one earlier.
 const firstRetentionDelay = time.Hour
 
-// retentionWork returns an op that schedules a retention pass for a topic.
-func (s *Service) retentionWork(id queue.TopicID, due queue.Millis) meta.Op {
+// RetentionWork returns an op that schedules a retention pass for a topic.
+func (s *Service) RetentionWork(id queue.TopicID, due queue.Millis) meta.Op {
 	return meta.Put{Record: &record.RetentionWork{Due: due, Topic: id}, Version: meta.NewVersion(s.ids)}
 }
 

@@ -141,7 +141,7 @@ func (s *Service) FinishSeek(ctx context.Context, m *catalog.Map, begun *record.
 			return cmp.Or(m.DamagedSubscriptions[begun.Name], catalog.NoSubscriptionError(seekOp, begun.Name))
 		}
 		if !sameSeek(sub.Seek, begun.Seek) {
-			sub, err = s.withCurrentNames(ctx, m, sub)
+			sub, err = s.WithCurrentNames(ctx, m, sub)
 			return err
 		}
 		sub, err = s.keepClaimsAndCommit(ctx, m, sub)

@@ -46,6 +46,9 @@ type Deps struct {
 
 // Service manages topics and subscriptions. It is safe for concurrent use, and its only state is caches.
 type Service struct {
+	// Guard may be replaced before the first call.
+	Guard Guard
+
 	catalog *catalog.Service
 	meta    meta.Store
 	ids     *queue.IDs
@@ -76,7 +79,7 @@ func New(d Deps) *Service {
 		d.Changed = func(*catalog.Map, ...*record.Subscription) {}
 	}
 	return &Service{
-		catalog: d.Catalog, meta: d.Meta, ids: d.IDs, clock: d.Clock,
+		Guard: noGuard{}, catalog: d.Catalog, meta: d.Meta, ids: d.IDs, clock: d.Clock,
 		commits: keylock.New[string](), creating: keylock.New[struct{}](),
 		retention: d.Retention, maxBacklog: d.MaxBacklogBytes, payloads: d.Payloads,
 		waitForCaches: d.WaitForCaches, after: d.After, delivered: d.Delivered, wake: d.Wake, changed: d.Changed,

@@ -3,6 +3,7 @@ package topics
 import (
 	"cmp"
 	"encoding/json"
+	"hash/crc32"
 	"reflect"
 	"time"
 
@@ -37,6 +38,25 @@ type Setting struct {
 	Reset string
 	// Group is the section of the help that lists the flag, and Usage the flag's description.
 	Group, Usage string
+}
+
+// Fingerprint identifies the stored value.
+func (s Setting) Fingerprint() record.SettingValue {
+	value, burst := s.ComparedValue(), 0
+	if f, ok := s.Field.(Field[record.RateLimit, wire.RateLimit]); ok {
+		value, burst = rateLimit(&record.RateLimit{Deliveries: f.stored.Deliveries, Period: f.stored.Period}, nil).StoredJSON(), f.stored.Burst
+	}
+	return record.SettingValue{Setting: crc32.ChecksumIEEE([]byte(s.Name)), Value: crc32.ChecksumIEEE([]byte(value)), Burst: uint32(burst)}
+}
+
+// Accepts reports whether v satisfies the request in s. A rate limit without a burst accepts any.
+func (s Setting) Accepts(v record.SettingValue) bool {
+	want := s.Fingerprint()
+	requested, _ := s.Field.Value()
+	if limit, ok := requested.(wire.RateLimit); ok && limit.Burst == 0 {
+		want.Burst = v.Burst
+	}
+	return want == v
 }
 
 // SettingsOf returns the table of the kind "topic" or "subscription", with fields that belong to no config, or else nil.

@@ -101,11 +101,11 @@ func (s *Service) CreateSubscriptionWith(
 			return nil, err
 		}
 		setQueueDefaults(m, sub)
-		if err := adoptWorkers(m, sub); err != nil {
+		if err := s.Guard.SubscriptionCreated(m, sub); err != nil {
 			return nil, err
 		}
 		for _, role := range record.ReferenceRoles() {
-			if err := s.setReference(withResultDestinations(ctx, role, n.ResultDestinations), m, sub, role); err != nil {
+			if err := s.setReference(WithResultDestinations(ctx, role, n.ResultDestinations), m, sub, role); err != nil {
 				return nil, err
 			}
 		}
@@ -165,8 +165,6 @@ type SubscriptionHooks struct {
 	Edit func(*SubscriptionConfig) error
 	// ResultDestinations is as in NewSubscription.
 	ResultDestinations record.Scope
-	// named is as for noteSettings.
-	named []namedSetting
 }
 
 // UpdateSubscriptionWith is UpdateSubscription with hooks.
@@ -179,7 +177,7 @@ func (s *Service) UpdateSubscriptionWith(
 	}
 	var requested SubscriptionConfig
 	applySettings(SubscriptionSettings(&requested, &patch))
-	call := subscriptionCall{op: "update subscription", topic: topic, name: name, named: hooks.named}
+	call := subscriptionCall{op: "update subscription", topic: topic, name: name}
 	sub, err := s.changeSubscriptionOf(ctx, m, call, func(sub *record.Subscription) error {
 		if err := runHook(hooks.If, sub); err != nil {
 			return err
@@ -189,10 +187,8 @@ func (s *Service) UpdateSubscriptionWith(
 		if err := runHook(hooks.Edit, &config); err != nil {
 			return err
 		}
-		if sub.JobQueue {
-			if err := checkWorkers(&config); err != nil {
-				return err
-			}
+		if err := s.Guard.CheckConfig(sub, &config); err != nil {
+			return err
 		}
 		config, err := normalizeSubscription(config)
 		if err != nil {
@@ -203,7 +199,7 @@ func (s *Service) UpdateSubscriptionWith(
 		return s.updateReferences(ctx, m, sub, &patch, hooks.ResultDestinations)
 	})
 	if err == nil && (patch.RateLimit != nil || patch.RateLimitPerKey != nil) {
-		return sub, s.applyRateLimits(ctx, m, sub, &patch)
+		return sub, s.ApplyRateLimits(ctx, m, sub, &patch)
 	}
 	if err == nil {
 		s.awaitInvalidation(ctx)
@@ -239,8 +235,6 @@ type subscriptionCall struct {
 	rewinds bool
 	// editsTrigger is set if a filter policy may grow, which also gives the topic record a new version.
 	editsTrigger bool
-	// named is as for noteSettings.
-	named []namedSetting
 }
 
 // changeSubscription reloads the topic and updates the subscription by compare-and-swap. The extra ops join the same
@@ -264,8 +258,8 @@ func (s *Service) changeSubscriptionOf(
 	}
 	defer s.catalog.Invalidate(m.Name)
 	key := record.SubscriptionKey(m.ID(), call.name)
-	if sub := m.Subscriptions[call.name]; call.rewinds && sub != nil && sub.JobQueue {
-		if err := s.withdrawCancelRequests(ctx, sub); err != nil {
+	if sub := m.Subscriptions[call.name]; call.rewinds && sub != nil {
+		if err := s.Guard.BeforeRewind(ctx, sub); err != nil {
 			return nil, err
 		}
 	}
@@ -282,7 +276,7 @@ func (s *Service) changeSubscriptionOf(
 		if old == nil {
 			return nil, nil, meta.NotFound(key)
 		}
-		old, err := s.withCurrentNames(ctx, m, old)
+		old, err := s.WithCurrentNames(ctx, m, old)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -295,14 +289,10 @@ func (s *Service) changeSubscriptionOf(
 			return nil, nil, catalog.ContentionError(call.op, call.name)
 		}
 		recordStarted(old, &next)
-		if followers, err = s.followWorkers(ctx, m, old, &next); err != nil {
+		if followers, err = s.Guard.SubscriptionChanged(ctx, m, old, &next); err != nil {
 			return nil, nil, err
 		}
-		history, err := s.noteWorkersSettings(ctx, m, old, &next, call.named)
-		if err != nil {
-			return nil, nil, err
-		}
-		extra := slices.Concat(extra, followers, history)
+		extra := slices.Concat(extra, followers)
 		if growth := next.Trigger.FilterBytes() - old.Trigger.FilterBytes(); growth > 0 {
 			putTopic, err := s.reserveFilterBytes(ctx, m, call.name, growth)
 			return &next, append(slices.Clip(extra), putTopic), err
@@ -368,7 +358,7 @@ func (s *Service) Subscription(ctx context.Context, topic, name string) (*record
 	if sub == nil {
 		return nil, cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError("find subscription", name))
 	}
-	return s.withCurrentNames(ctx, m, sub)
+	return s.WithCurrentNames(ctx, m, sub)
 }
 
 // ListSubscriptions returns up to limit (1 to queue.MaxPageSize) subscriptions of a topic, ordered by name, and the
@@ -396,7 +386,7 @@ func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, l
 		out, next = out[:limit], out[limit-1].Name
 	}
 	for i := range out {
-		if out[i], err = s.withCurrentNames(ctx, m, out[i]); err != nil {
+		if out[i], err = s.WithCurrentNames(ctx, m, out[i]); err != nil {
 			return nil, "", err
 		}
 	}

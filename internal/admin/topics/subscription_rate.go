@@ -56,9 +56,9 @@ func (s *Service) trackKeys(c, old *SubscriptionConfig) {
 	}
 }
 
-// applyRateLimits returns when all processes obey the limits that a patch has set. A repeated request completes one that
+// ApplyRateLimits returns when all processes obey the limits that a patch has set. A repeated request completes one that
 // has failed here.
-func (s *Service) applyRateLimits(ctx context.Context, m *catalog.Map, sub *record.Subscription, patch *wire.SubscriptionConfig) error {
+func (s *Service) ApplyRateLimits(ctx context.Context, m *catalog.Map, sub *record.Subscription, patch *wire.SubscriptionConfig) error {
 	defer s.changed(m, sub) // a trigger may be waiting for a token of the old limit
 	if err := s.propagate(ctx, m); err != nil || patch.RateLimitPerKey == nil || !sub.TracksKeys() {
 		return err

@@ -109,7 +109,7 @@ func (s *Service) findExisting(ctx context.Context, name string) (*record.Topic,
 	}
 	m, err := s.catalog.Reload(ctx, name)
 	if queue.Is(err, queue.KindNotFound) {
-		return nil, nameTaken(ctx, "create topic", e.Name)
+		return nil, NameTakenError(ctx, "create topic", e.Name)
 	}
 	if err != nil {
 		return nil, err
@@ -202,7 +202,7 @@ func (s *Service) initialSegments(m *catalog.Map, n int, before []*record.Segmen
 func (s *Service) initialWork(m *catalog.Map, retentionDue queue.Millis) (ops []meta.Op) {
 	config := &m.Topic.Config
 	if config.Retention != (Retention{}) || m.Topic.AgeRaised != 0 {
-		ops = append(ops, s.retentionWork(m.ID(), retentionDue))
+		ops = append(ops, s.RetentionWork(m.ID(), retentionDue))
 	}
 	if config.Compaction == record.LatestPerKey || config.Files != "" {
 		ops = append(ops, s.compactionWork(m, m.Topic.Created.Add(queue.CompactAge+queue.ClockSlack)))
@@ -230,11 +230,10 @@ func (s *Service) UpdateWithDelays(ctx context.Context, name string, patch wire.
 	return s.update(ctx, name, patch, updateOptions{delays: &delays})
 }
 
-// updateOptions are optional. precondition is as for UpdateIf, delays as for UpdateWithDelays, and named as for noteSettings.
+// updateOptions are optional. precondition is as for UpdateIf, and delays as for UpdateWithDelays.
 type updateOptions struct {
 	precondition func(*record.Topic) error
 	delays       *string
-	named        []namedSetting
 }
 
 func (s *Service) update(ctx context.Context, name string, patch wire.TopicPatch, o updateOptions) (Status, error) {
@@ -311,9 +310,6 @@ func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic
 	now := s.clock.Millis()
 	topic := old.Revised(now)
 	topic.Config = config
-	if err := checkMarkUnchanged(old, topic); err != nil {
-		return nil, err
-	}
 	guardRetention(ctx, old, topic, patch.Retention)
 	if s.raisesAge(old, patch) {
 		topic.AgeRaised = topic.Modified
@@ -328,7 +324,7 @@ func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic
 		// the default delay to 0.
 		topic.DelayedUntil = max(old.DelayedUntil, now.Add(old.Config.MaxDelay+catalog.DelayedSlack))
 	}
-	if err := noteJobsSettings(old, topic, o.named, now); err != nil {
+	if err := s.Guard.TopicChanged(ctx, old, topic); err != nil {
 		return nil, err
 	}
 	return topic, nil
@@ -338,7 +334,7 @@ func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic
 func (s *Service) compactorWork(m *catalog.Map, patch *wire.TopicPatch) []meta.Op {
 	var work []meta.Op
 	if patch.Retention != nil && *patch.Retention != (wire.Retention{}) {
-		work = append(work, s.retentionWork(m.ID(), s.clock.Millis()))
+		work = append(work, s.RetentionWork(m.ID(), s.clock.Millis()))
 	}
 	if patch.Files != nil || patch.Compaction != nil || patch.CompactUnread != nil || patch.TombstoneGrace != nil {
 		work = append(work, s.compactionWork(m, s.clock.Millis()))
@@ -370,7 +366,7 @@ func (s *Service) deleteIf(ctx context.Context, name string, condition func(*rec
 		return err
 	}
 	if rec.IsLink() {
-		return linkError(ctx, "delete topic", name, rec.Link)
+		return LinkError(ctx, "delete topic", name, rec.Link)
 	}
 	if !MayDelete(ctx, Instance{Topic: rec.Topic}) {
 		return catalog.NotFoundError("delete topic", name, nil)
@@ -449,7 +445,7 @@ func (s *Service) sealHead(ctx context.Context, seg *record.Segment) error {
 // messages. Messages that are produced during the call may be deleted with the topic.
 func (s *Service) DeleteEmpty(ctx context.Context, name string) error {
 	return s.deleteIf(ctx, name, func(t *record.Topic) error {
-		what, err := s.describeContent(ctx, name, t)
+		what, err := s.DescribeContent(ctx, name, t)
 		if err != nil || what == "" {
 			return err
 		}
@@ -459,9 +455,9 @@ func (s *Service) DeleteEmpty(ctx context.Context, name string) error {
 	})
 }
 
-// describeContent describes the messages that a topic has, or returns "" if it has none. It reads the delayed index
+// DescribeContent describes the messages that a topic has, or returns "" if it has none. It reads the delayed index
 // first, because messages move from there to the heads.
-func (s *Service) describeContent(ctx context.Context, name string, t *record.Topic) (string, error) {
+func (s *Service) DescribeContent(ctx context.Context, name string, t *record.Topic) (string, error) {
 	if t.EverDelayed() {
 		if waiting, err := s.hasDelayed(ctx, t); err != nil || waiting {
 			return "delayed messages", err

@@ -91,7 +91,7 @@ func (s *Service) planTruncation(ctx context.Context, m *catalog.Map, before Sta
 	}
 	counted := retained.With(record.DropTruncated, dropped, now)
 	ops := []meta.Op{
-		s.putAt(topic, m.Version), sums, meta.Put{Record: &counted, If: retainedCond, Version: meta.NewVersion(s.ids)}, s.retentionWork(m.ID(), now),
+		s.putAt(topic, m.Version), sums, meta.Put{Record: &counted, If: retainedCond, Version: meta.NewVersion(s.ids)}, s.RetentionWork(m.ID(), now),
 	}
 	return append(ops, m.WakeAncestors(now, s.ids)...), dropped, nil
 }

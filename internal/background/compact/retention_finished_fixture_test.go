@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/background/maintenance"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -48,7 +48,7 @@ func withJobQueue(t *testing.T, profile system.Profile, config wire.JobQueueConf
 			deps.Disk = diskspace.New("", diskspace.Options{Measure: func(string) (int64, int64, error) { return emptyDisk, q.free, nil }})
 		}
 		q.fixture = &fixture{System: testsys.New(teststore.New(t, teststore.Options{RealTime: true}), deps)}
-		q.Must(q.Topics.CreateJobQueue(t.Context(), "q", topics.JobQueueRequest{JobQueueConfig: config}))
+		q.Must(q.JobQueues.Create(t.Context(), "q", jobqueue.Request{JobQueueConfig: config}))
 		test(q)
 	})
 }

@@ -241,7 +241,7 @@ func TestCancelledJobsAreFreedUnlessTheyRun(t *testing.T) {
 			q.sendEach(largeJob, "cancelled", "waiting")
 			q.ids["cancelled"] = queue.MessageID{Segment: running.Segment, Offset: 1}
 			for _, key := range []string{"running", "cancelled"} {
-				q.Must(q.Cancel.Cancel(q.T.Context(), "q", q.ids[key].String()))
+				q.Must(q.JobQueues.Cancel(q.T.Context(), "q", q.ids[key].String()))
 			}
 			q.wait(freeingTime)
 			q.wantJobs("running", "waiting")
@@ -289,7 +289,7 @@ func testRequestsAboutFreedJobs(q *jobQueue) {
 	q.Restart()
 	q.wantState("a7", wire.JobFinished)
 	q.Ack("q", "workers", receipts["a7"])
-	if got, err := q.Cancel.Cancel(q.T.Context(), "q", q.ids["a7"].String()); err != nil || got.Cancelled {
+	if got, err := q.JobQueues.Cancel(q.T.Context(), "q", q.ids["a7"].String()); err != nil || got.Cancelled {
 		q.T.Errorf("the cancel of a freed job: %+v, %v", got, err)
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/internal/config/setting"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -31,7 +32,7 @@ func declaredJobQueue(env resourceflag.Environment, e setting.Entry, earlier Set
 	var f resourceflag.JobQueue
 	f.Register(q.flags)
 	q.flags.BoolVar(&q.existing, "existing", false, "")
-	children, err := q.read(topics.ValidateJobQueueName, "trigger", "schedules")
+	children, err := q.read(jobqueue.ValidateName, "trigger", "schedules")
 	if err == nil {
 		err = q.resetFlags(earlier)
 	}
@@ -58,13 +59,13 @@ func declaredJobQueue(env resourceflag.Environment, e setting.Entry, earlier Set
 
 // JobQueueTopics returns the name of a job queue's topic, followed by those of its results, dead letters and announcements.
 func JobQueueTopics(name string) []string {
-	return append([]string{name}, topics.CompanionNames(name)...)
+	return append([]string{name}, jobqueue.CompanionNames(name)...)
 }
 
 func (q *jobQueue) define() {
 	q.topicConfig, q.namesLimit, q.cautions = q.jobs.topicConfig, q.jobs.namesLimit, q.jobs.cautions
 	q.createConsequences = q.workers.createConsequences
-	_, _, q.invalid = topics.NewJobQueueConfig(q.name, q.config())
+	_, _, q.invalid = jobqueue.NewConfig(q.name, q.config())
 	q.inspect, q.create, q.update = q.compare, q.createQueue, q.configure
 	q.remove = func(ctx context.Context, c apiClient) error { return deleteJobQueue(ctx, c, q.name) }
 	q.omitRetention = func() {
@@ -154,7 +155,7 @@ func deleteJobQueue(ctx context.Context, c apiClient, name string) error {
 	if jobs.Name != name {
 		return c.DeleteTopic(ctx, name) // it explains that the name is a link
 	}
-	for _, companion := range topics.CompanionNames(name) {
+	for _, companion := range jobqueue.CompanionNames(name) {
 		t, err := c.GetTopic(ctx, companion)
 		switch {
 		case queue.Is(err, queue.KindNotFound): // which is also true of a topic that is being deleted

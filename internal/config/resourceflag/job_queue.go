@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -43,13 +44,13 @@ func (f *JobQueue) register(fs *pflag.FlagSet, create bool) {
 
 // isLayout reports whether a setting of a subscription is given by a job queue's layout.
 func isLayout(key string) bool {
-	return key == "filter" || slices.ContainsFunc(topics.Companions(), func(c topics.Companion) bool { return c.Flag() == key })
+	return key == "filter" || slices.ContainsFunc(jobqueue.Companions(), func(c jobqueue.Companion) bool { return c.Flag() == key })
 }
 
 // JobQueueDefaults returns, by flag, the values in which a new job queue differs from an ordinary topic and subscription.
 func JobQueueDefaults() map[string]string {
 	// Configs without settings are valid.
-	jobs, workers, _ := topics.NewJobQueueConfig("name", wire.JobQueueConfig{})
+	jobs, workers, _ := jobqueue.NewConfig("name", wire.JobQueueConfig{})
 	topic, _ := topics.PatchConfig(topics.Defaults(), wire.TopicPatch{})
 	subscription, _ := topics.NewSubscriptionConfig(wire.SubscriptionConfig{})
 	table := func(t *topics.Config, s *topics.SubscriptionConfig) []topics.Setting {

@@ -311,6 +311,9 @@ func (s *Service) LastVisible(ctx context.Context, m *catalog.Map, from, to queu
 	return last, nil
 }
 
+// MaxCounted is the limit of a Count that a request waits for.
+const MaxCounted = 10_000
+
 // Count counts the waiting messages, up to limit, which must be at least 1. more says that it stopped early, so there
 // may be more. A topic that was never delayed costs no store call. Errors are as for List.
 func (s *Service) Count(ctx context.Context, topic string, limit int) (n int, more bool, err error) {

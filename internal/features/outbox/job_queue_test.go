@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/fault"
@@ -13,7 +13,7 @@ import (
 
 func simulateJobQueue(t *testing.T, config wire.TopicConfig, test func(*fixture)) {
 	simulate(t, func(f *fixture) {
-		f.Must(f.Topics.CreateJobQueue(f.t.Context(), "jobs", topics.JobQueueRequest{JobQueueConfig: wire.JobQueueConfig{Topic: config}}))
+		f.Must(f.JobQueues.Create(f.t.Context(), "jobs", jobqueue.Request{JobQueueConfig: wire.JobQueueConfig{Topic: config}}))
 		test(f)
 	})
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/move"
-	"github.com/spillway-mq/spillway/internal/features/lookup"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/lookup"
 	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
-	"github.com/spillway-mq/spillway/internal/features/result"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/spool"
 	"github.com/spillway-mq/spillway/internal/store/blob"

@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/delay"
-	"github.com/spillway-mq/spillway/internal/features/result"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/internal/lib/detached"
 	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/cursorgroup"

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -20,12 +20,12 @@ const (
 
 // readJobQueue sets the facts of a job queue's workers. It reads another topic only for a backfill that was retried.
 func (s *Service) readJobQueue(ctx context.Context, m *catalog.Map, f *Facts) error {
-	q, ok := topics.JobQueueOf(m)
+	q, ok := jobqueue.Of(m)
 	if !ok || f.Subscription.Name != wire.JobQueueSubscription {
 		return nil
 	}
 	f.jobQueue = &wire.JobQueueSummary{State: q.State(f.Subscription.Round.Announced != 0), Backfill: q.Mark.Backfill, Jobs: q.Mark.Jobs}
-	retry, err := s.Topics.RetryOf(ctx, q)
+	retry, err := s.JobQueues.RetryOf(ctx, q)
 	if retry != nil {
 		f.Retry, f.jobQueue.Retried = retry.ID(), retry.HasTakenOver()
 	}

@@ -23,8 +23,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/presence"
 	"github.com/spillway-mq/spillway/internal/core/quota"
 	"github.com/spillway-mq/spillway/internal/core/ratelimit"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/internal/features/readers"
-	"github.com/spillway-mq/spillway/internal/features/result"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/damage"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -38,17 +39,18 @@ const inspectTimeout = 3 * time.Second
 
 // Deps are the dependencies of a Service. All are required.
 type Deps struct {
-	Meta     meta.Store
-	Damage   *damage.Tracker
-	Catalog  *catalog.Service
-	Topics   *topics.Service
-	Backlog  *backlog.Service
-	Triggers *trigger.Service
-	Presence *presence.Tracker
-	Rates    *ratelimit.Limiter
-	Quota    *quota.Service
-	Readers  *readers.Service
-	Results  *result.Service
+	Meta      meta.Store
+	Damage    *damage.Tracker
+	Catalog   *catalog.Service
+	Topics    *topics.Service
+	JobQueues *jobqueue.Service
+	Backlog   *backlog.Service
+	Triggers  *trigger.Service
+	Presence  *presence.Tracker
+	Rates     *ratelimit.Limiter
+	Quota     *quota.Service
+	Readers   *readers.Service
+	Results   *result.Service
 }
 
 // Service diagnoses subscriptions. It is safe for concurrent use.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/features/redrive"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -182,7 +182,7 @@ func (f *filter) standsInJobQueue(t *shownTopic, s *Subscription, index topicInd
 	if t.jobQueueID == "" || t.checkOf(s).Err != nil {
 		return false
 	}
-	name, _ := topics.OwnerName(t.Name)
+	name, _ := jobqueue.OwnerName(t.Name)
 	owner := index.byName[name]
 	if owner == nil || owner.jobQueueID != t.jobQueueID {
 		return false

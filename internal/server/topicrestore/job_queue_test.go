@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -13,7 +13,7 @@ import (
 
 func TestCancelledJobsOfARestoredQueueDoNotRun(t *testing.T) {
 	f := newFixture(t)
-	f.Must(f.Topics.CreateJobQueue(t.Context(), topic, topics.JobQueueRequest{}))
+	f.Must(f.JobQueues.Create(t.Context(), topic, jobqueue.Request{}))
 	f.send("m", 3)
 	m := f.Topic(topic)
 	marks := record.NewCancelMarks(m.Subscriptions[wire.JobQueueSubscription], queue.MessageID{Segment: m.Open[0].ID})
@@ -23,14 +23,14 @@ func TestCancelledJobsOfARestoredQueueDoNotRun(t *testing.T) {
 
 	f.restore()
 	f.wantClean()
-	f.Must(f.Topics.OpenJobQueue(t.Context(), topic, wire.JobQueueConfig{}))
+	f.Must(f.JobQueues.Open(t.Context(), topic, wire.JobQueueConfig{}))
 	f.wantSameDeliveries(wire.JobQueueSubscription, 2)
 }
 
 func TestProgressReturns(t *testing.T) {
 	const workers = wire.JobQueueSubscription
 	f := newFixture(t)
-	f.Must(f.Topics.CreateJobQueue(t.Context(), topic, topics.JobQueueRequest{}))
+	f.Must(f.JobQueues.Create(t.Context(), topic, jobqueue.Request{}))
 	f.send("m", 1)
 	f.Claim(topic, workers, 1)
 	m := f.Topic(topic)

@@ -7,13 +7,10 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
-	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/features/framing"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -238,143 +235,6 @@ func (s *server) release(c *requestContext, in *wire.ReleaseRequest) error {
 	})
 }
 
-func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
-	if in.Check {
-		return s.checkCancels(c, in)
-	}
-	onlyReports := len(in.Progress) > 0 && in.CountDelivery == nil && !in.Overdue
-	if in.VisibilityTimeout == nil && in.Upload == nil && !in.Message && (!in.References && !onlyReports || in.Start != "") {
-		return queue.Invalid("visibility_timeout", nil, "is required")
-	}
-	visibility, err := seconds("visibility_timeout", in.VisibilityTimeout, queue.MinVisibilityTimeout, queue.MaxVisibilityTimeout)
-	if err != nil {
-		return err
-	}
-	if in.Overdue {
-		return s.reportOverdue(c, in, deref(visibility))
-	}
-	if in.CountDelivery != nil {
-		return s.setExcuse(c, in, deref(visibility))
-	}
-	if in.Message {
-		return s.readByReceipt(c, in, deref(visibility))
-	}
-	if in.Upload != nil {
-		return s.uploadResult(c, in, deref(visibility))
-	}
-	if in.Start != "" {
-		return s.start(c, in, *visibility)
-	}
-	if in.References {
-		return s.renew(c, in, deref(visibility))
-	}
-	return s.respondExtended(c, in, queue.MaxReceipts, func(at *consume.Service, receipts []queue.Receipt, _ []*wire.ReceiptResult) ([]error, error) {
-		return at.ConfirmClaims(c.Context(), c.topic, c.subscription, receipts, deref(visibility))
-	})
-}
-
-// reportOverdue extends claims, and records that their handlers ignore their timeout.
-func (s *server) reportOverdue(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
-	if in.CountDelivery != nil || in.Upload != nil || in.Start != "" || in.References || in.Message {
-		return queue.Invalid("overdue", nil, "cannot be combined with count_delivery, message, references, start or upload; send it in a request of its own")
-	}
-	return s.respondExtended(c, in, queue.MaxReceipts, func(at *consume.Service, receipts []queue.Receipt, _ []*wire.ReceiptResult) ([]error, error) {
-		return at.ExtendOverdue(c.Context(), c.topic, c.subscription, receipts, visibility)
-	})
-}
-
-// setExcuse extends claims, and records whether their expiry counts.
-func (s *server) setExcuse(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
-	if in.Upload != nil || in.Start != "" || in.References || in.Message {
-		return queue.Invalid("count_delivery", nil, "cannot be combined with message, references, start or upload; send it in a request of its own")
-	}
-	excuse := record.ExcuseStopped
-	if *in.CountDelivery {
-		excuse = 0
-	}
-	return s.respondExtended(c, in, queue.MaxReceipts, func(at *consume.Service, receipts []queue.Receipt, _ []*wire.ReceiptResult) ([]error, error) {
-		return at.ExtendWithExcuse(c.Context(), c.topic, c.subscription, receipts, visibility, excuse)
-	})
-}
-
-// renew responds with a new reference to the body of each receipt's message.
-func (s *server) renew(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
-	renew := func(at *consume.Service, receipts []queue.Receipt) ([]consume.Renewed, error) {
-		return at.Renew(c.Context(), c.topic, c.subscription, receipts, visibility)
-	}
-	return s.respondRenewed(c, in, renew, func(out *wire.ReceiptResult, renewed *consume.Renewed) error {
-		return s.setReference(c, out, renewed)
-	})
-}
-
-// start responds with the receipt of each job that it has started, and on request with a new reference to its body.
-func (s *server) start(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
-	start := func(at *consume.Service, receipts []queue.Receipt) ([]consume.Renewed, error) {
-		return at.Start(c.Context(), consume.StartRequest{
-			Topic: c.topic, Subscription: c.subscription, Receipts: receipts, Token: in.Start, Visibility: visibility, References: in.References,
-		})
-	}
-	return s.respondRenewed(c, in, start, func(out *wire.ReceiptResult, started *consume.Renewed) error {
-		err := s.setReference(c, out, started)
-		if err == nil {
-			out.Receipt = started.Receipt.String()
-		}
-		return err
-	})
-}
-
-// readByReceipt responds with the message of a receipt.
-func (s *server) readByReceipt(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
-	switch {
-	case in.References || in.Start != "" || in.Upload != nil:
-		return queue.Invalid("message", nil, "cannot be combined with references, start or upload")
-	case len(in.Receipts) != 1:
-		return queue.Invalid("receipts", 1, "must have exactly one entry, because message is set")
-	}
-	read := func(at *consume.Service, receipts []queue.Receipt) ([]consume.Renewed, error) {
-		found, err := at.Read(c.readContext(), c.topic, c.subscription, receipts[0], visibility)
-		return []consume.Renewed{found}, err
-	}
-	return s.respondRenewed(c, in, read, func(out *wire.ReceiptResult, found *consume.Renewed) error {
-		messages, _, err := s.convertPage(c, []logview.Delivery{*found.Delivery})
-		if err == nil {
-			out.Message = &messages[0]
-		}
-		return err
-	})
-}
-
-func (s *server) setReference(c *requestContext, out *wire.ReceiptResult, renewed *consume.Renewed) (err error) {
-	if renewed.Delivery != nil {
-		out.Reference, err = framing.OnlyReference(s.frameOf(c.Request, renewed.Delivery))
-	}
-	return err
-}
-
-// respondRenewed is respondExtended for a request that returns more than an error. render completes the result of a receipt that has succeeded.
-func (s *server) respondRenewed(
-	c *requestContext, in *wire.ExtendRequest,
-	do func(*consume.Service, []queue.Receipt) ([]consume.Renewed, error), render func(*wire.ReceiptResult, *consume.Renewed) error,
-) error {
-	return s.respondExtended(c, in, queue.MaxReferences, func(at *consume.Service, receipts []queue.Receipt, results []*wire.ReceiptResult) ([]error, error) {
-		renewed, err := do(at, receipts)
-		if err != nil {
-			return nil, err
-		}
-		errs := make([]error, len(renewed))
-		for i := range renewed {
-			errs[i] = renewed[i].Err
-			if errs[i] == nil {
-				errs[i] = render(results[i], &renewed[i])
-			}
-			if errs[i] == nil && renewed[i].Cancelled {
-				errs[i] = consume.ErrJobCancelled(queue.MessageID{Segment: receipts[i].Segment, Offset: receipts[i].Lo})
-			}
-		}
-		return errs, nil
-	})
-}
-
 // settle applies do to the valid receipts, at the topics that issued them, and responds with a result for each receipt. An invalid
 // receipt does not affect the others.
 func (s *server) settle(c *requestContext, texts []string, do func(*consume.Service, []queue.Receipt) ([]error, error)) error {
@@ -386,25 +246,28 @@ func (s *server) settle(c *requestContext, texts []string, do func(*consume.Serv
 
 // respondPerReceipt calls do for the valid ones of up to limit receipts, and responds with a result for each. do may add to the results.
 func (s *server) respondPerReceipt(c *requestContext, texts []string, limit int, do func(*receiptList) ([]error, error)) error {
-	if err := validateCount("receipts", len(texts), limit); err != nil {
-		return err
-	}
-	consumer, err := ConsumerName(c.Request, c.token())
+	results, err := s.perReceipt(c, texts, limit, do)
 	if err != nil {
 		return err
 	}
-	r := parseReceipts("receipts", texts)
-	if len(r.valid) > 0 {
-		errs, err := do(r)
-		if err == nil {
-			s.noteConsumer(c, consumer)
-			err = r.setResults(c.w, errs)
-		}
-		if err != nil {
-			return err
-		}
+	return s.writeJSON(c.w, http.StatusOK, wire.ReceiptsAnswer{Results: results})
+}
+
+func (s *server) perReceipt(c *requestContext, texts []string, limit int, do func(*receiptList) ([]error, error)) ([]wire.ReceiptResult, error) {
+	if err := validateCount("receipts", len(texts), limit); err != nil {
+		return nil, err
 	}
-	return s.writeJSON(c.w, http.StatusOK, wire.ReceiptsAnswer{Results: r.results})
+	consumer, err := ConsumerName(c.Request, c.token())
+	r := parseReceipts("receipts", texts)
+	if err != nil || len(r.valid) == 0 {
+		return r.results, err
+	}
+	errs, err := do(r)
+	if err != nil {
+		return nil, err
+	}
+	s.noteConsumer(c, consumer)
+	return r.results, r.setResults(c.w, errs)
 }
 
 // receiptList holds the receipts of a request and the result for each.

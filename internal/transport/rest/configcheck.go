@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -58,7 +58,7 @@ func (s *server) handleGuarded(c *requestContext, in any, handle func() error) e
 	case *wire.LinkRequest:
 		names = append(names, in.Target)
 	case *wire.JobQueueConfig:
-		names = append(names, topics.CompanionNames(c.topic)...)
+		names = append(names, jobqueue.CompanionNames(c.topic)...)
 	case *wire.SealRequest:
 		body = nil // a dry run has no message bodies, so it cannot move delayed messages to a dead-letter topic
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
-	"github.com/spillway-mq/spillway/internal/features/lookup"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/lookup"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -149,7 +149,7 @@ func (s *server) getJob(c *requestContext) error {
 }
 
 func (s *server) cancelJob(c *requestContext) error {
-	result, err := s.sys.Cancel.Cancel(c.Context(), c.topic, c.PathValue("id"))
+	result, err := s.sys.JobQueues.Cancel(c.Context(), c.topic, c.PathValue("id"))
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
-	"github.com/spillway-mq/spillway/internal/features/result"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -29,43 +29,14 @@ func (s *server) ackWithResults(c *requestContext, in *wire.ReceiptsRequest, pro
 	}
 	return s.respondPerReceipt(c, in.Receipts, queue.MaxReceipts, func(list *receiptList) ([]error, error) {
 		s.sys.Consume.StoreLastProgress(c.Context(), c.topic, c.subscription, progress)
-		receipts := list.valid
-		outcomes := make(map[queue.Receipt]error, len(receipts))
-		var valid []result.Result
 		for i := range results {
-			r := &results[i]
-			outcomes[r.Receipt] = convertResult(&in.Results[i], r)
-			if outcomes[r.Receipt] == nil {
-				valid = append(valid, *r)
-			}
+			results[i].Invalid = convertResult(&in.Results[i], &results[i])
 		}
-		if len(valid) > 0 {
-			errs, err := s.sys.Results.Ack(c.Context(), c.topic, c.subscription, valid)
-			if err != nil {
-				return nil, err
-			}
-			for i, err := range errs {
-				outcomes[valid[i].Receipt] = trimEntryPrefix(trimEntryPrefix(err, "messages"), "references")
-			}
+		errs, err := s.sys.Results.AckAll(c.Context(), c.topic, c.subscription, list.valid, results)
+		for i := range errs {
+			errs[i] = trimEntryPrefix(trimEntryPrefix(errs[i], "messages"), "references")
 		}
-		plain := slices.DeleteFunc(slices.Clone(receipts), func(r queue.Receipt) bool { _, ok := outcomes[r]; return ok })
-		if len(plain) > 0 {
-			errs, err := s.sys.Consume.AckAtIssuers(c.Context(), c.topic, c.subscription, plain)
-			if err != nil && len(valid) == 0 {
-				return nil, err
-			}
-			for i, r := range plain { // an error of the whole request would hide the results that are stored
-				outcomes[r] = err
-				if err == nil {
-					outcomes[r] = errs[i]
-				}
-			}
-		}
-		errs := make([]error, len(receipts))
-		for i, r := range receipts {
-			errs[i] = outcomes[r]
-		}
-		return errs, nil
+		return errs, err
 	})
 }
 
@@ -132,46 +103,18 @@ func convertResult(in *wire.ResultIn, out *result.Result) (err error) {
 
 // uploadResult serves an extension with a step of an upload.
 func (s *server) uploadResult(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
-	switch {
-	case in.References || in.Start != "" || len(in.Progress) > 0:
-		return queue.Invalid("upload", nil, "cannot be combined with references, start or progress")
-	case len(in.Receipts) != 1:
-		return queue.Invalid("receipts", 1, "must have exactly one entry, because upload is set")
-	}
 	if err := validateOneStep(in.Upload); err != nil {
 		return renameField(err, "body", "upload")
 	}
-	consumer, err := ConsumerName(c.Request, c.token())
+	var upload *wire.UploadsAnswer
+	results, err := s.perReceipt(c, in.Receipts, 1, func(r *receiptList) ([]error, error) {
+		return s.sys.Results.UploadAtIssuers(c.Context(), c.topic, c.subscription, r.valid[0], visibility, func(u produce.Uploader) (err error) {
+			upload, err = s.uploadStep(c, u, in.Upload)
+			return err
+		})
+	})
 	if err != nil {
 		return err
 	}
-	r := parseReceipts("receipts", in.Receipts)
-	out := wire.ReceiptsAnswer{Results: r.results}
-	if len(r.valid) > 0 {
-		step := func(u produce.Uploader) (err error) {
-			out.Upload, err = s.uploadStep(c, u, in.Upload)
-			return err
-		}
-		errs, err := s.sys.Consume.AtIssuers(c.Context(), c.topic, c.subscription, r.valid,
-			func(at *consume.Service, receipts []queue.Receipt, _ []int) ([]error, error) {
-				receiptErr, err := s.sys.Results.Upload(c.Context(), at, c.topic, c.subscription, receipts[0], visibility, step)
-				return []error{receiptErr}, err
-			})
-		// Only now, because a live claim at a former topic goes before a result at the present one.
-		if err == nil && visibility == 0 && queue.CodeOf(errs[0]) == queue.CodeClaimLost {
-			errs, err = s.sys.Consume.AtIssuers(c.Context(), c.topic, c.subscription, r.valid,
-				func(at *consume.Service, receipts []queue.Receipt, _ []int) ([]error, error) {
-					receiptErr, err := s.sys.Results.RepeatUpload(c.Context(), at, c.topic, c.subscription, receipts[0], step)
-					return []error{receiptErr}, err
-				})
-		}
-		if err == nil {
-			s.noteConsumer(c, consumer)
-			err = r.setResults(c.w, errs)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return s.writeJSON(c.w, http.StatusOK, out)
+	return s.writeJSON(c.w, http.StatusOK, wire.ReceiptsAnswer{Results: results, Upload: upload})
 }

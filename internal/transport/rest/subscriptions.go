@@ -6,7 +6,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/audit"
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
-	"github.com/spillway-mq/spillway/internal/features/completion"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/completion"
 	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/audit"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -96,7 +97,7 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 	if err != nil {
 		return afterChange(c, err)
 	}
-	part, err := s.sys.Topics.JobQueuePartOf(c.Context(), st.Map)
+	part, err := s.sys.JobQueues.PartOf(c.Context(), st.Map)
 	if err != nil && !queue.Is(err, queue.KindCorrupt) { // damage to the queue must not hide its companion
 		return afterChange(c, err)
 	}
@@ -154,13 +155,10 @@ func lost(loss topics.Loss) *wire.Lost {
 	return out
 }
 
-// maxCountedDelayed bounds how many delayed messages a status counts, because counting reads them from the index.
-const maxCountedDelayed = 10_000
-
-// delayedCount counts a topic's delayed messages up to maxCountedDelayed, and reports whether there are more. It makes
+// delayedCount counts a topic's delayed messages up to delay.MaxCounted, and reports whether there are more. It makes
 // no store call if the topic never had any.
 func (s *server) delayedCount(c *requestContext, st topics.Status) (n int, more bool, err error) {
-	n, more, err = s.sys.Delay.Count(c.Context(), st.Name, maxCountedDelayed)
+	n, more, err = s.sys.Delay.Count(c.Context(), st.Name, delay.MaxCounted)
 	if queue.Is(err, queue.KindNotFound) {
 		return 0, false, nil // the topic was deleted in the meantime
 	}

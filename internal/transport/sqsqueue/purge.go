@@ -13,9 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxCountedDelayed bounds how many delayed messages a purge counts, because it waits for the count.
-const maxCountedDelayed = 10_000
-
 // CreatedAsQueue reports whether CreateQueue has created a topic.
 func CreatedAsQueue(c *topics.Config) bool {
 	return c.Attributes[topics.OriginAttribute] == record.SQSSubscription
@@ -40,7 +37,7 @@ func (p Purge) CountDelayed(ctx context.Context) (n uint64, more bool, _ error) 
 	if !p.Deletes {
 		return 0, false, nil
 	}
-	delayed, more, err := p.Delayed.Count(ctx, p.Map.Name, maxCountedDelayed)
+	delayed, more, err := p.Delayed.Count(ctx, p.Map.Name, delay.MaxCounted)
 	return uint64(delayed), more, err
 }
 

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/background/compact"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -53,7 +53,7 @@ type jobLoad struct {
 }
 
 func newJobLoad(f *fixture, jobBytes, batch int) *jobLoad {
-	f.Must(f.Topics.CreateJobQueue(f.ctx, "q", topics.JobQueueRequest{}))
+	f.Must(f.JobQueues.Create(f.ctx, "q", jobqueue.Request{}))
 	return &jobLoad{fixture: f, jobBytes: jobBytes, batch: batch, random: rand.NewChaCha8([32]byte{})}
 }
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -22,7 +22,7 @@ func TestOutputTellsAHungHandlerFromWhatWaitsBehindIt(t *testing.T) {
 	server := httptest.NewServer(rest.New(s.System, rest.Deps{}))
 	t.Cleanup(server.Close)
 	config := wire.JobQueueConfig{Subscription: wire.SubscriptionConfig{Ordering: new("key")}}
-	s.Must(s.Topics.CreateJobQueue(t.Context(), "q", topics.JobQueueRequest{JobQueueConfig: config}))
+	s.Must(s.JobQueues.Create(t.Context(), "q", jobqueue.Request{JobQueueConfig: config}))
 	s.Send("q", produce.Message{Key: []byte("k")}, produce.Message{Key: []byte("k")})
 	first := testsys.Receipts(s.Claim("q", "workers", 2))[0]
 	first.Hi = first.Lo + 1

@@ -7,9 +7,9 @@ import (
 	"math"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/consume"
-	"github.com/spillway-mq/spillway/internal/features/result"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -27,7 +27,7 @@ const (
 
 // JobQueueRetention returns how long a job queue keeps finished jobs and their results by default.
 func JobQueueRetention() (jobs, results time.Duration) {
-	topic, workers, _ := topics.NewJobQueueConfig(topicName, wire.JobQueueConfig{}) // the defaults are valid
+	topic, workers, _ := jobqueue.NewConfig(topicName, wire.JobQueueConfig{}) // the defaults are valid
 	return topic.Retention.Consumed, workers.ResultLookup
 }
 
@@ -86,11 +86,11 @@ func (e *Estimator) usageOfJobQueue(ctx context.Context, w Workload, prices Wait
 }
 
 func (v *simulation) createJobQueue(ctx context.Context) error {
-	var request topics.JobQueueRequest
+	var request jobqueue.Request
 	if v.LimitPerKey > 0 {
 		request.Subscription.MaxInFlightPerKey = &v.LimitPerKey
 	}
-	q, _, err := v.unmetered.Topics.CreateJobQueue(ctx, topicName, request)
+	q, _, err := v.unmetered.JobQueues.Create(ctx, topicName, request)
 	v.topic = q.Map
 	return err
 }

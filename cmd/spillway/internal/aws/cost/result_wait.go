@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
-	"github.com/spillway-mq/spillway/internal/features/lookup"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/lookup"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

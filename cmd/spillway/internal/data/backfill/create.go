@@ -7,15 +7,15 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // MaxSegments is the limit of a backfill's open segments.
-const MaxSegments = topics.MaxBackfillSegments
+const MaxSegments = jobqueue.MaxBackfillSegments
 
 // Options configure a backfill.
 type Options struct {
@@ -29,10 +29,10 @@ type Options struct {
 
 // Validate checks the name and the options of a backfill by the server's rules, without a request.
 func Validate(name string, o Options) error {
-	if err := topics.ValidateJobQueueName("NAME", name); err != nil {
+	if err := jobqueue.ValidateName("NAME", name); err != nil {
 		return err
 	}
-	_, _, err := topics.NewJobQueueConfig(name, o.config(&wire.BackfillConfig{Jobs: 1}))
+	_, _, err := jobqueue.NewConfig(name, o.config(&wire.BackfillConfig{Jobs: 1}))
 	return err
 }
 
@@ -75,7 +75,7 @@ func Create(ctx context.Context, c *client.Client, name string, jobs *Jobs, o Op
 }
 
 func create(ctx context.Context, c *client.Client, name string, list *wire.BackfillConfig, o Options) (*Backfill, error) {
-	for _, companion := range topics.Companions() {
+	for _, companion := range jobqueue.Companions() {
 		if given := valueOr(*companion.Setting(&o.Settings), ""); given != "" {
 			if err := warnOfLimits(ctx, c, companion, given, o.Warn); err != nil {
 				return nil, err
@@ -98,7 +98,7 @@ func isTaken(err error) bool {
 }
 
 // warnOfLimits warns if a topic that a flag has named does not keep everything.
-func warnOfLimits(ctx context.Context, c *client.Client, companion topics.Companion, name string, warn func(string)) error {
+func warnOfLimits(ctx context.Context, c *client.Client, companion jobqueue.Companion, name string, warn func(string)) error {
 	t, err := c.GetTopic(ctx, name)
 	if err != nil {
 		return fmt.Errorf("--%s: %w", companion.Flag(), err)
@@ -124,7 +124,7 @@ func (b *Backfill) Configure(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	for _, c := range topics.Companions() {
+	for _, c := range jobqueue.Companions() {
 		// The subscription has the current name, and hides one that a worker's token may not see.
 		used, original := valueOr(*c.Setting(&sub.Config), ""), cmp.Or(b.attribute(c.GivenAttribute()), b.Name+c.Suffix)
 		if given := valueOr(*c.Setting(&o.Settings), used); given != used && given != original {
@@ -136,7 +136,7 @@ func (b *Backfill) Configure(ctx context.Context, o Options) error {
 		return conflictf("--ordering: backfill %s has the ordering %s, and that cannot be changed", b.Name, have)
 	}
 	o.Settings.Ordering = nil
-	if reflect.DeepEqual(topics.OverlaySettings(sub.Config, o.Settings), sub.Config) { // a worker's token may not update it
+	if reflect.DeepEqual(jobqueue.OverlaySettings(sub.Config, o.Settings), sub.Config) { // a worker's token may not update it
 		return nil
 	}
 	_, err = b.client.UpdateSubscription(ctx, b.Name, Subscription, o.Settings)
@@ -175,7 +175,7 @@ func (b *Backfill) RecreateTopics(ctx context.Context, s *Status, warn func(text
 		record.PartResults: "results", record.PartDeadLetters: "failures", record.PartAnnouncements: "announcements",
 	}
 	var warnings []string
-	for _, c := range topics.Companions() {
+	for _, c := range jobqueue.Companions() {
 		if name := s.topicOf(c); name == b.Name+c.Suffix && b.attribute(c.GivenAttribute()) == "" {
 			switch _, err := b.client.GetTopic(ctx, name); {
 			case errors.Is(err, client.ErrTopicNotFound):

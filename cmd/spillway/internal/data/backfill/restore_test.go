@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/features/result"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/internal/server/topicrestore"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"

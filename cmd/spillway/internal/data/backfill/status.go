@@ -3,7 +3,7 @@ package backfill
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -19,7 +19,7 @@ func (s *Status) Skipped() uint64 { return s.NotSent + s.Cancelled + s.Removed }
 // HasEnded reports whether the end was announced.
 func (s *Status) HasEnded() bool { return s.EndedAt != 0 }
 
-func (s *Status) topicOf(c topics.Companion) string {
+func (s *Status) topicOf(c jobqueue.Companion) string {
 	return **c.Setting(&wire.SubscriptionConfig{ResultTopic: &s.ResultTopic, DeadLetterTopic: &s.DeadLetterTopic, CompletionTopic: &s.CompletionTopic})
 }
 

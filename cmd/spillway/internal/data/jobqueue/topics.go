@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
@@ -21,7 +21,7 @@ func MarkOf(t *client.Topic) record.JobQueueMark {
 // OwnTopics returns the companions that a queue has created and that have its name with their suffix, followed by jobs. The name
 // matters, because a copy that was restored beside a queue has the same mark.
 func OwnTopics(ctx context.Context, c *client.Client, jobs *client.Topic) (own []*client.Topic, _ error) {
-	for _, companion := range topics.Companions() {
+	for _, companion := range jobqueue.Companions() {
 		t, err := c.GetTopic(ctx, jobs.Name+companion.Suffix)
 		if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 			return nil, err
