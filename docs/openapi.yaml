@@ -1427,15 +1427,15 @@ paths:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
       - $ref: "#/components/parameters/SubscriptionPath"
-      - $ref: "#/components/parameters/MessageIdPath"
+      - $ref: "#/components/parameters/JobIdPath"
     get:
       operationId: getMessageStatus
       tags: [diagnosis]
       summary: Get the state of one message in a subscription.
       description: |
-        Fails with `message_not_found` if the message's segment has not reached its offset. A delayed message has no message
-        ID until it becomes visible, and a redriven message gets a new one. With `result_lookup`, the status is that of `getResult`: it
-        follows a redrive, so that `id` is the new ID, and fails for an ID of which nothing is known.
+        Fails with `message_not_found` if the message's segment has not reached its offset. With `result_lookup`, the status is that of
+        `getResult`: it follows a delay and a redrive, so that `id` is the new ID, and fails for an ID of which nothing is known. Without it, a delayed
+        ID fails once its message is no longer delayed.
       responses:
         "200":
           description: Success.
@@ -4356,7 +4356,7 @@ components:
     JobWait:
       type: object
       examples:
-        - {jobs: [{id: f3mnexn90qbfrxs3-0, job: {state: cancelled, key: customer-7, job_id: f3mnexn90qbfrxs3-0}}], retry_after: 1.5}
+        - {jobs: [{id: f3mnexn90qbfrxs3-0, job: {state: cancelled, key: customer-7, message_id: f3mnexn90qbfrxs3-0}}], retry_after: 1.5}
       required: [jobs]
       properties:
         jobs:
@@ -4376,24 +4376,28 @@ components:
     JobResult:
       type: object
       examples:
-        - {state: pending, phase: running, key: customer-7, attempts: 1, progress: {percent: 40}, job_id: f3mnexn90qbfrxs3-0}
+        - {state: pending, phase: running, key: customer-7, attempts: 1, progress: {percent: 40}, message_id: f3mnexn90qbfrxs3-0}
       required: [state]
       properties:
         state:
           type: string
           description: |
-            `pending` while the job is delayed, waiting or running; `succeeded` with a result; `dead_lettered`; `cancelled`; or `finished`
-            if the job has ended and no result can be found.
+            `pending` while the job is delayed, waiting or running; `succeeded`; `dead_lettered`; `cancelled`; or `removed` by a purge, a seek or
+            its expiry. A subscription that is no job queue has `succeeded` only with a result, and `finished` if no result can be found.
         phase: { type: string, description: "Of a pending job: `delayed`, `queued`, `running`, or `retrying` between a failed attempt and the next." }
         key: { $ref: "#/components/schemas/Key" }
         key_base64: { $ref: "#/components/schemas/KeyBase64" }
         attempts: { type: integer, format: int64, description: "The deliveries since the job's send or latest redrive, including one that is running." }
-        reason: { type: string, description: "Why the job was dead-lettered, or why the last attempt of a pending job failed." }
+        reason: { type: string, description: "Why the job was dead-lettered, or why the last attempt of a pending job failed. Of a removed job: `purged`, `skipped` or `expired`, if that is known." }
         progress: { description: The last JSON value that a handler has reported. }
         due_at: { $ref: "#/components/schemas/Time" }
-        job_id: { type: string, description: "The job's current ID in its topic. A delayed job has none until it is due, and a redrive changes it." }
+        submitted_at: { $ref: "#/components/schemas/Time" }
+        started_at: { $ref: "#/components/schemas/Time" }
+        ended_at: { $ref: "#/components/schemas/Time" }
+        message_id: { type: string, description: "The ID of the job's current message. A delayed job has none until it is due, and a retry changes it." }
+        dead_letter: { $ref: "#/components/schemas/DeadLetterLocation" }
         result: { $ref: "#/components/schemas/Message" }
-        detail: { type: string, description: Why a finished job has no result. The wording may change. }
+        detail: { type: string, description: Why a job that has ended has no result. The wording may change. }
     CancelResult:
       type: object
       examples:
@@ -4418,14 +4422,14 @@ components:
         - {id: f3mnexn90qbfrxs3-0, state: waiting, attempts: 3, reason: the mail server does not respond, next_attempt_at: '2026-12-21T12:05:00.000Z'}
       required: [id, state]
       properties:
-        id: { $ref: "#/components/schemas/MessageId" }
+        id: { type: string, description: "The message's current ID, or its delayed ID if it has had no other." }
         state:
           type: string
           x-extensible-enum: [ready, in_flight, waiting, finished, filtered, not_stored]
           description: |
             - `ready`: not delivered yet.
             - `in_flight`: claimed until `claim_expires_at`.
-            - `waiting`: waiting for a retry at `next_attempt_at`.
+            - `waiting`: delayed, or waiting for a retry, until `next_attempt_at`.
             - `finished`: acknowledged, skipped, dead-lettered, or before the subscription's start. `outcome` says more.
             - `filtered`: does not match the subscription's current filter, or was redriven to another subscription.
             - `not_stored`: expired or dropped, whether or not it had been finished; or the ID is from another topic.
@@ -4439,15 +4443,16 @@ components:
         consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
         outcome:
           type: string
-          x-extensible-enum: [acknowledged, dead_lettered, cancelled, unknown]
+          x-extensible-enum: [acknowledged, dead_lettered, cancelled, removed, unknown]
           description: |
             How the message was finished. Absent in the other states.
             - `acknowledged`: by a consumer, or by an operator who skipped it.
             - `dead_lettered`: moved to the dead-letter topic. `reason` is that of the dead letter.
             - `cancelled`: a cancelled job of a job queue.
+            - `removed`: a job of a job queue that was purged, skipped by a seek, or has expired.
             - `unknown`: no dead letter was found, but an ack is not certain. For example, dead letters have been removed, or the
               subscription has changed since the message was sent.
-        outcome_detail: { type: string, description: "Why the outcome is `unknown`. The text is for people, and its wording may change." }
+        outcome_detail: { type: string, description: "Why the outcome is `unknown` or `removed`. The text is for people, and its wording may change." }
         dead_letter: { $ref: "#/components/schemas/DeadLetterLocation" }
     DeadLetterLocation:
       type: object
@@ -4465,6 +4470,7 @@ components:
       required: [id, state, attempts]
       properties:
         id: { $ref: "#/components/schemas/MessageId" }
+        job_id: { type: string, description: "The ID that the job's send returned, if that is another one." }
         key: { $ref: "#/components/schemas/Key" }
         key_base64: { $ref: "#/components/schemas/KeyBase64" }
         state: { type: string, x-extensible-enum: [ready, in_flight, waiting], description: "One of `ready` (not delivered yet), `in_flight` and `waiting` (for a retry)." }

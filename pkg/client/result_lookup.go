@@ -171,7 +171,7 @@ func jobStatusOf(op string, in *wire.JobResult) (*JobStatus, error) {
 		return nil, malformed(op, errors.New("no state"))
 	}
 	return &JobStatus{
-		State: in.State, Phase: in.Phase, ID: in.JobID, Key: key, Attempts: in.Attempts, Reason: in.Reason, Progress: slices.Clone(in.Progress),
+		State: in.State, Phase: in.Phase, ID: in.MessageID, Key: key, Attempts: in.Attempts, Reason: in.Reason, Progress: slices.Clone(in.Progress),
 		Due: in.DueAt.Millis().Time(), Detail: in.Detail,
 	}, nil
 }

@@ -23,6 +23,8 @@ const (
 	HeaderRedriveMoved = "spillway-redrive-moved-at"
 	// HeaderRedriveSubscription names the only subscription that receives the message. It is absent if all do.
 	HeaderRedriveSubscription = "spillway-redrive-subscription"
+	// HeaderRedriveFirstID is the ID of a job's first message, if that differs from HeaderJobID.
+	HeaderRedriveFirstID = "spillway-redrive-first-id"
 )
 
 // The headers that name the job of a result.
@@ -38,8 +40,11 @@ const (
 const (
 	// HeaderProgress, in a delivery, has the last progress that an earlier attempt has reported, as JSON. It is not stored.
 	HeaderProgress = "spillway-progress"
-	// HeaderJobID, in a redriven job and its result, is the ID that the job had before its first redrive.
+	// HeaderJobID is the ID that a job's send returned. The result and the dead letter of a job have it, and so does a job whose message
+	// has another ID, because it was delayed or retried.
 	HeaderJobID = "spillway-job-id"
+	// HeaderFirstJobID, in a ref or a frame, is the HeaderJobID of the first message. That of each other one is NthID. No message has it.
+	HeaderFirstJobID = "spillway-first-job-id"
 )
 
 // MaxProgressBytes limits the progress of a job, as JSON without white space.

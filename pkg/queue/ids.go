@@ -204,6 +204,16 @@ func ParseDelayedID(s string) (DelayedID, error) {
 	return DelayedID{Millis(ms), EntryID(parts[1]), uint32(idx)}, nil
 }
 
+// NthID returns the message ID or delayed ID that comes n after first. Both end in a number.
+func NthID(first string, n int) string {
+	i := strings.LastIndexByte(first, '-') + 1
+	last, err := parseCanonical(first[i:])
+	if err != nil || n == 0 {
+		return first
+	}
+	return first[:i] + strconv.FormatUint(last+uint64(n), 10)
+}
+
 // parseCanonical reads a decimal without sign, leading zeros or spaces.
 func parseCanonical(s string) (uint64, error) {
 	if len(s) > 1 && s[0] == '0' {

@@ -751,7 +751,11 @@ export type JobResult = {
     reason?: string;
     progress?: unknown;
     due_at?: string;
-    job_id?: string;
+    submitted_at?: string;
+    started_at?: string;
+    ended_at?: string;
+    message_id?: string;
+    dead_letter?: DeadLetterLocation;
     result?: Message;
     detail?: string;
 };
@@ -778,7 +782,7 @@ export type MessageStatus = {
     in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
-    outcome?: "acknowledged" | "dead_lettered" | "cancelled" | "unknown";
+    outcome?: "acknowledged" | "dead_lettered" | "cancelled" | "removed" | "unknown";
     outcome_detail?: string;
     dead_letter?: DeadLetterLocation;
 };
@@ -791,6 +795,7 @@ export type DeadLetterLocation = {
 
 export type PendingMessage = {
     id: string;
+    job_id?: string;
     key?: string;
     key_base64?: string;
     state: "ready" | "in_flight" | "waiting";

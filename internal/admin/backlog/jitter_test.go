@@ -31,7 +31,7 @@ func TestJitterSpreadsTheMessagesOfOneRelease(t *testing.T) {
 				f.Must(f.Consume.Release(ctx, "t", "s", f.claim(messages), tc.opts))
 				delays := make(map[time.Duration]bool)
 				for offset := range queue.Offset(messages) {
-					msg, err := f.Lookup.MessageStatus(ctx, "t", "s", queue.MessageID{Segment: f.Topic("t").Segments[0].ID, Offset: offset})
+					msg, err := f.Lookup.MessageStatus(ctx, "t", "s", queue.MessageID{Segment: f.Topic("t").Segments[0].ID, Offset: offset}.String())
 					f.Must(err)
 					delay := msg.NextAttempt.Sub(f.Backlog.Clock.Millis())
 					if delay < backoff*3/4 || delay > backoff {

@@ -35,7 +35,7 @@ func (f examined) failAll(n int) {
 
 func (f examined) wantOutcome(subscription string, offset queue.Offset, want string) backlog.Outcome {
 	f.T.Helper()
-	msg, err := f.Lookup.MessageStatus(f.T.Context(), "t", subscription, queue.MessageID{Segment: f.Topic("t").Segments[0].ID, Offset: offset})
+	msg, err := f.Lookup.MessageStatus(f.T.Context(), "t", subscription, queue.MessageID{Segment: f.Topic("t").Segments[0].ID, Offset: offset}.String())
 	f.Must(err)
 	got := msg.Outcome
 	if msg.State != backlog.MessageFinished || got.Kind != want {

@@ -53,14 +53,20 @@ func (s *Service) MessageStatusIn(ctx context.Context, m *catalog.Map, sub *reco
 	return stateInLog(ctx, v, sub, msg, byKey)
 }
 
+// mayStillEnd reports whether a consumer may finish the message even if it has expired or was purged. An expired claim can be settled
+// too, until another claim passes it, so a job has not certainly been removed before that.
+func (m *PendingMessage) mayStillEnd(sub *record.Subscription) bool {
+	return m.State == PendingInFlight || m.claimed && sub.JobQueue
+}
+
 // stateInLog corrects a result of stateInCursor for a message that has expired, was dropped or is filtered out.
 func stateInLog(ctx context.Context, v *logview.View, sub *record.Subscription, msg PendingMessage, byKey bool) (PendingMessage, error) {
 	id := msg.ID
-	notStored := PendingMessage{ID: id, State: MessageNotStored}
 	exists, err := describe(ctx, v, &msg)
-	if err != nil || msg.State == PendingInFlight { // a consumer may still finish a message that has expired
+	if err != nil || msg.mayStillEnd(sub) {
 		return msg, err
 	}
+	notStored := PendingMessage{ID: id, State: MessageNotStored, Visible: msg.Visible, Created: msg.Created, Dropped: msg.State != MessageFinished}
 	if !exists {
 		return notStored, nil
 	}
@@ -89,7 +95,8 @@ func (s *Service) stateInCursor(ctx context.Context, g cursors.LeafSearch, id qu
 	sub := g.Subscription
 	finished := PendingMessage{ID: id, State: MessageFinished}
 	passed := hasPassed(sub, g.Segment, id.Offset)
-	if passed && !sub.Kept.MayBeIn(g.Segment.ID) {
+	isPurged := sub.JobQueue && !hasPassed(sub, g.Segment, queue.MaxOffset) // a purge keeps claims too
+	if passed && !sub.Kept.MayBeIn(g.Segment.ID) && !isPurged {
 		return finished, false, nil
 	}
 	cur, byKey, err := s.findRecord(ctx, g, id.Offset)
@@ -102,10 +109,14 @@ func (s *Service) stateInCursor(ctx context.Context, g cursors.LeafSearch, id qu
 		return PendingMessage{ID: id, State: PendingReady}, false, nil
 	}
 	found := cutTo(pendingRanges(sub, cur, s.Clock.Millis()), []record.OffsetRange{{Lo: id.Offset, Hi: id.Offset + 1}})
-	if len(found) == 0 || passed && found[0].state != PendingInFlight {
+	if len(found) == 0 {
 		return finished, byKey, nil
 	}
-	return found[0].message(id.Segment, id.Offset), byKey, nil
+	msg := found[0].message(id.Segment, id.Offset)
+	if passed && !msg.mayStillEnd(sub) {
+		return finished, byKey, nil
+	}
+	return msg, byKey, nil
 }
 
 // findRecord returns the cursor record that has a message unless it is finished, or nil if no claim has reached it. byKey is as for

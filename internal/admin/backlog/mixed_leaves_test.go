@@ -68,7 +68,7 @@ func TestMixedLeavesAreListed(t *testing.T) {
 			s.Must(err)
 			q.Cursor, listed = page.Next, listed+len(page.Messages)
 			for _, m := range page.Messages {
-				if got, err := s.Lookup.MessageStatus(s.T.Context(), "t", "s", m.ID); err != nil || got.State != backlog.PendingWaiting {
+				if got, err := s.Lookup.MessageStatus(s.T.Context(), "t", "s", m.ID.String()); err != nil || got.State != backlog.PendingWaiting {
 					s.T.Errorf("message %s: got the state %q and %v, want waiting", m.ID, got.State, err)
 				}
 			}

@@ -41,6 +41,15 @@ type PendingMessage struct {
 	Reason string
 	// Visible is when the message became visible in its topic; 0 if its ref is unreadable.
 	Visible queue.Millis
+	// Created is when it was sent, and JobID as for logview.JobID. They are set like Visible.
+	Created queue.Millis
+	JobID   string
+	// Started is when the claim of a job in flight began, less the time that its attempt had run before a postponement.
+	Started queue.Millis
+	// Dropped says that a message which is MessageNotStored had not been finished.
+	Dropped bool
+	// claimed is set if a claim has the message, even an expired one.
+	claimed bool
 	// ClaimExpires is set while the message is in flight.
 	ClaimExpires queue.Millis
 	// InFlightFor is a lower bound of how long the message has been in flight since its last failed delivery, if any.
@@ -140,11 +149,11 @@ func (state PendingState) validateFilter() error {
 func (r *pendingRange) message(seg queue.SegmentID, off queue.Offset) PendingMessage {
 	msg := PendingMessage{ID: queue.MessageID{Segment: seg, Offset: off}, State: r.state, Attempts: r.attempts, Reason: r.reason}
 	if r.claim != nil {
-		msg.Consumer = record.ConsumerOf(r.claim.ID)
+		msg.Consumer, msg.claimed = record.ConsumerOf(r.claim.ID), true
 	}
 	switch r.state {
 	case PendingInFlight:
-		msg.ClaimExpires, msg.InFlightFor = r.until, r.inFlightFor
+		msg.ClaimExpires, msg.InFlightFor, msg.Started = r.until, r.inFlightFor, r.claim.FirstDelivered
 	case PendingWaiting:
 		msg.NextAttempt = r.until
 	case PendingReady:
@@ -152,7 +161,7 @@ func (r *pendingRange) message(seg queue.SegmentID, off queue.Offset) PendingMes
 	return msg
 }
 
-// describe sets the Key and Visible of a message of the view's segment, which may cost a read of its page and one of its
+// describe sets the key, the times and the job ID of a message of the view's segment, which may cost a read of its page and one of its
 // index. They stay empty if those are permanently unreadable. exists is false if the message is dropped,
 // which the cursor learns only from the next claim.
 func describe(ctx context.Context, v *logview.View, msg *PendingMessage) (exists bool, _ error) {
@@ -164,7 +173,7 @@ func describe(ctx context.Context, v *logview.View, msg *PendingMessage) (exists
 	case err != nil || truncated || !ok:
 		return false, err
 	}
-	msg.Visible = loc.Ref.VisibleAt()
+	msg.Visible, msg.Created, msg.JobID = loc.Ref.VisibleAt(), loc.Ref.Created, logview.JobID(v.Map.Topic, loc, off, nil)
 	if cursors.DroppedOf(v, loc.Ref, v.Now) == cursors.AllDropped {
 		return false, nil
 	}
@@ -180,6 +189,6 @@ func describe(ctx context.Context, v *logview.View, msg *PendingMessage) (exists
 	if !ok {
 		return true, nil // the ref points outside its batch
 	}
-	msg.Key = slices.Clone(entry.Key)
+	msg.Key, msg.JobID = slices.Clone(entry.Key), logview.JobID(v.Map.Topic, loc, off, entry.Headers)
 	return !cursors.HasExpired(segment.ExpiryOf(loc.Ref, &entry.Record), v.Now), nil
 }

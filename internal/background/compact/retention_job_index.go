@@ -41,3 +41,14 @@ func (rp *retentionPass) locateJobs(ctx context.Context) error {
 	}
 	return nil
 }
+
+// withTimeMark returns a job queue's segment with the time of the first job that the pass drops, or nil if it needs none. Lookups use that
+// to tell a removed job from one whose outcome has expired.
+func (rp *retentionPass) withTimeMark(sc *segmentCut) *record.Segment {
+	for _, sub := range rp.subs {
+		if sub.JobQueue {
+			return sc.WithTimeMark(sc.head.Start, sc.firstDropped, sub.ResultLookup)
+		}
+	}
+	return nil
+}

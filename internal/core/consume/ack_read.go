@@ -77,5 +77,6 @@ func (rs *receiptSet) readMessage(ctx context.Context, claim record.Claim) (*log
 	}
 	d.Segment, d.Claim, d.ClaimExpires = id.Segment, claim.ID, expires
 	d.Attempt, d.LastAttempt = claim.Attempt, rs.sub.Exhausted(claim.Attempt)
+	d.HasOwnJobID = logview.AssignsJobIDs(rs.m.Topic)
 	return d, nil
 }

@@ -85,7 +85,7 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 			d.Segment, d.ClaimedFrom = f.claim.seg.ID, f.claim.seg
 			d.Claim, d.Attempt, d.ClaimExpires = claim.ID, claim.Attempt, claim.Parts[0].Expires
 			d.LastAttempt, d.RunAlone = f.claim.sub.Exhausted(claim.Attempt), f.claim.runsAlone()
-			d.PreviousFailure = f.claim.previousFailure()
+			d.PreviousFailure, d.HasOwnJobID = f.claim.previousFailure(), logview.AssignsJobIDs(f.claim.m.Topic)
 			if f.claim.sub.KeepFirstDelivery {
 				d.FirstDelivered = claim.FirstDelivered
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -110,17 +111,12 @@ func (c *claimPass) mayHaveProgress(pc *plannedClaim) iter.Seq2[queue.Offset, qu
 	}
 }
 
-// firstIDOf returns the ID that a retried job had at first. Such a job has a ref of its own.
+// firstIDOf returns the ID of a retried job's first message. Such a job has a ref of its own.
 func firstIDOf(run *logview.Run) (_ queue.MessageID, retried bool) {
-	if run.Loc.Ref == nil {
-		return queue.MessageID{}, false
+	if ref := run.Loc.Ref; ref != nil && batch.Headers(ref.Headers).IsRedriven(ref.Visible) {
+		return logview.FirstMessageID(ref.Headers)
 	}
-	text := logview.FirstJobID(run.Loc.Ref)
-	if text == "" {
-		return queue.MessageID{}, false
-	}
-	id, err := queue.ParseMessageID(text)
-	return id, err == nil
+	return queue.MessageID{}, false
 }
 
 // markedIn returns the claim's jobs whose cancels have been requested.

@@ -225,10 +225,9 @@ func (c *blockCancel) findRecord(ctx context.Context) (_ *record.Cursor, jobs []
 		return slices.DeleteFunc(slices.Clone(c.pending), func(job *JobCancel) bool { return !overlaps(offsets, job.asRange()) })
 	}
 	passed := record.OffsetRange{Hi: sub.Cut[seg.ID]}
-	switch {
-	case sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID):
+	if sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID) {
 		passed.Hi = queue.MaxOffset
-	case sub.Kept.MayBeIn(seg.ID): // the cursor knows which of the jobs that a seek has passed are still running
+	} else { // the cursor knows which of the jobs that a seek or a purge has passed are still running
 		passed.Lo = min(first.Next, passed.Hi)
 	}
 	jobs = pendingIn([]record.OffsetRange{passed})

@@ -23,6 +23,8 @@ type Delivery struct {
 	PreviousFailure string
 	// Progress, unless nil, is the last that an earlier attempt has reported. Count is then 1.
 	Progress []byte
+	// HasOwnJobID says that the messages are jobs whose IDs their senders cannot name.
+	HasOwnJobID bool
 	// ClaimExpires is when the claim expires unless it is extended; 0 for a peek.
 	ClaimExpires queue.Millis
 	// FirstDelivered is when the messages were first claimed, if the subscription records that.

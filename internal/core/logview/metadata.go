@@ -13,19 +13,17 @@ import (
 type Metadata struct {
 	Key     []byte
 	Headers batch.Headers
-	// FirstJobID is set if the message is a retried job.
-	FirstJobID string
+	// JobID is the result of the function JobID, and Created the time of the send.
+	JobID   string
+	Created queue.Millis
 	// Err is the error of a store.
 	Err error
 }
 
 // Job describes the message for the job index.
 func (m *Metadata) Job(offset queue.Offset, attempts uint32) record.IndexedJob {
-	return record.IndexedJob{Position: uint64(offset), JobDetails: record.JobDetails{Key: string(m.Key), Attempts: attempts}}
+	return record.IndexedJob{Position: uint64(offset), JobDetails: record.JobDetails{Key: string(m.Key), Attempts: attempts}, Submitted: m.Created}
 }
-
-// FirstJobID returns the ID that a retried job had before its first retry, or "" if the ref is no retried job.
-func FirstJobID(ref *record.Ref) string { return batch.Headers(ref.Headers).FirstJobID(ref.Visible) }
 
 // ReadMetadata returns the Metadata of each message, and avoids reading large bodies. Unlike Find, it may use cached heads and pages.
 // It reads the index of each batch once, and those of different batches concurrently.
@@ -50,7 +48,7 @@ func (l *Locator) ReadMetadata(ctx context.Context, ids []queue.MessageID) []Met
 		case !found:
 			out[i].Err = err
 		case loc.Ref.Kind == record.RefPayload:
-			out[i] = Metadata{Key: loc.Ref.Key, Headers: loc.Ref.Headers, FirstJobID: FirstJobID(loc.Ref)}
+			out[i] = Metadata{Key: loc.Ref.Key, Headers: loc.Ref.Headers, JobID: JobID(l.m.Topic, loc, id.Offset, nil), Created: loc.Ref.Created}
 		default:
 			first := queue.MessageID{Segment: id.Segment, Offset: loc.Offset}
 			if _, ok := groupOf[first]; !ok {
@@ -68,7 +66,7 @@ func (l *Locator) ReadMetadata(ctx context.Context, ids []queue.MessageID) []Met
 		for _, i := range byRef[n] {
 			out[i].Err = err
 			if err == nil && index != nil {
-				out[i] = metadataIn(index, &Run{Loc: loc, OffsetRange: runs[i].OffsetRange})
+				out[i] = l.metadataIn(index, &Run{Loc: loc, OffsetRange: runs[i].OffsetRange})
 			}
 		}
 	})
@@ -90,12 +88,13 @@ func (l *Locator) locate(ctx context.Context, id queue.MessageID, last queue.Off
 }
 
 // metadataIn returns the Metadata of the first message of a run in a batch.
-func metadataIn(index *batch.Index, run *Run) (m Metadata) {
+func (l *Locator) metadataIn(index *batch.Index, run *Run) (m Metadata) {
 	for _, e := range index.EntriesOf(int(run.firstBatchRecord()), 1) {
 		m = Metadata{Key: e.Key, Headers: e.Headers}
 	}
+	m.JobID, m.Created = JobID(l.m.Topic, run.Loc, run.Lo, m.Headers), run.Loc.Ref.Created
 	if overrides := batch.Headers(run.Loc.Ref.Headers); len(overrides) > 0 {
-		m.Headers, m.FirstJobID = m.Headers.Merge(overrides.Map()), FirstJobID(run.Loc.Ref)
+		m.Headers = m.Headers.Merge(overrides.Map())
 	}
 	return m
 }

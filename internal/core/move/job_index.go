@@ -15,7 +15,7 @@ func (s *Mover) endAsDeadLetters(from Source, guard meta.Key, msgs []Message, to
 	for i := range msgs {
 		msg := &msgs[i]
 		details := record.JobDetails{Key: string(msg.key), Attempts: msg.attempts, Reason: msg.reason}
-		jobs[i] = record.IndexedJob{Position: uint64(msg.Offset), Ref: msg.appended, JobDetails: details}
+		jobs[i] = record.IndexedJob{Position: uint64(msg.Offset), Ref: msg.appended, JobDetails: details, Submitted: msg.Loc.Ref.Created}
 	}
 	failed := record.Ending{How: record.EndDeadLettered, Segment: from.Segment.ID, Jobs: jobs, Count: len(jobs), DeadLetterTopic: to.ID(), Committed: at}
 	return record.EndJobs(from.Subscription, guard, s.Clock.Millis(), s.IDs, failed)
@@ -39,8 +39,9 @@ func (s *Mover) IndexRedrives(msgs []Message, to *catalog.Map, at queue.Millis) 
 			continue
 		}
 		seen[record.RedriveIndexKey(job.Subscription, job.ID)] = true
+		retried := record.IndexedJob{Position: uint64(job.ID.Offset), Ref: msgs[i].appended, Submitted: msgs[i].Loc.Ref.Created}
 		puts = append(puts, record.EndJobs(job.Subscription, meta.Key{}, now, s.IDs, record.Ending{
-			How: record.EndRetried, Segment: job.ID.Segment, Jobs: []record.IndexedJob{{Position: uint64(job.ID.Offset), Ref: msgs[i].appended}},
+			How: record.EndRetried, Segment: job.ID.Segment, Jobs: []record.IndexedJob{retried},
 			Keep: job.Subscription.ForwardingLifetime(to.Topic), Committed: at, Failed: msgs[i].Loc.Ref.VisibleAt(), If: job.If, Version: job.Version,
 		})...)
 	}

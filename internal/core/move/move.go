@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -41,6 +42,8 @@ type Message struct {
 	reason   string
 	// StackTrace, unless empty, also becomes a header of a dead letter.
 	StackTrace string
+	// own has the headers that the message has in its batch, once they have been read.
+	own batch.Headers
 	// copied is set if the message's new ref has its own copy of the bytes.
 	copied bool
 	// Redriven is set if the message is moved by a redrive. TargetSubscription, unless empty, is then its only receiver.
@@ -125,6 +128,7 @@ func (s *Mover) newRef(
 	if ttl := to.Topic.Config.DefaultTTL; ttl > 0 {
 		ref.MinExpires, ref.MaxExpires = at.Add(ttl), at.Add(ttl)
 	}
+	msg.own = own
 	ref.Headers = msg.RefHeaders(from, at)
 	if msg.Redriven {
 		// This is a new message. Its segment may still remember the original append under the old ID.
@@ -168,14 +172,7 @@ func (msg *Message) RefHeaders(from Source, at queue.Millis) batch.Headers {
 	if msg.Redriven && headers[queue.HeaderDeadReason] == queue.ReasonMaxHops {
 		headers[queue.HeaderHops] = "0" // otherwise the trigger would dead-letter it again at once
 	}
-	switch {
-	case msg.Continues != nil && headers[queue.HeaderJobID] == "":
-		headers[queue.HeaderJobID] = msg.Continues.ID.String()
-	case msg.Continues == nil && msg.Redriven: // it becomes a new job
-		delete(headers, queue.HeaderJobID)
-	case !msg.Redriven && from.Subscription.ResultLookup > 0 && logview.FirstJobID(msg.Loc.Ref) == "":
-		delete(headers, queue.HeaderJobID) // an upload's sender has copied it, and a retry would take it for the job's own
-	}
+	msg.nameJob(from, id, headers)
 	for name := range remove {
 		delete(headers, name)
 	}
@@ -187,6 +184,25 @@ func (msg *Message) RefHeaders(from Source, at queue.Millis) batch.Headers {
 		delete(headers, queue.HeaderRedriveSubscription)
 	}
 	return batch.Headers(nil).Merge(headers)
+}
+
+// nameJob sets the headers that identify the job of the message with the given ID.
+func (msg *Message) nameJob(from Source, id string, headers map[string]string) {
+	delete(headers, queue.HeaderFirstJobID)
+	ref := msg.Loc.Ref
+	switch wasRetried := batch.Headers(ref.Headers).FirstJobID(ref.Visible) != ""; {
+	case msg.Continues != nil:
+		headers[queue.HeaderJobID] = cmp.Or(headers[queue.HeaderJobID], msg.Continues.ID.String())
+		if _, ok := logview.FirstMessageID(batch.Headers(nil).Merge(headers)); !ok {
+			headers[queue.HeaderRedriveFirstID] = msg.Continues.ID.String()
+		}
+	case msg.Redriven, from.Subscription.ResultLookup > 0 && !wasRetried: // it becomes a new job, or its sender has copied the headers
+		delete(headers, queue.HeaderJobID)
+		delete(headers, queue.HeaderRedriveFirstID)
+	}
+	if topic := from.Map.Topic; !msg.Redriven && topic.HoldsJobs() {
+		headers[queue.HeaderJobID] = cmp.Or(logview.JobID(topic, msg.Loc, msg.Offset, msg.own), id)
+	}
 }
 
 // copyExpiring copies the messages whose payload records expire with their source topic's retention. It returns an op

@@ -5,9 +5,9 @@ import (
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -23,8 +23,7 @@ func (s *Mover) KeepProgress(ctx context.Context, msgs []Message) error {
 	var records *cursors.JobRecords // all jobs of a topic that have progress are in its one job queue
 	for i := range msgs {
 		job := msgs[i].Continues
-		id, _ := batch.Headers(msgs[i].Loc.Ref.Headers).Get(queue.HeaderJobID)
-		if first, err := queue.ParseMessageID(id); err == nil && job != nil && job.Subscription.Policy().KeepsProgress {
+		if first, ok := logview.FirstMessageID(msgs[i].Loc.Ref.Headers); ok && job != nil && job.ID != first && job.Subscription.Policy().KeepsProgress {
 			records, copies = cmp.Or(records, cursors.NewJobRecords(job.Subscription)), append(copies, copied{job, first})
 			records.WantProgress(job.ID)
 		}

@@ -65,6 +65,8 @@ type chunk struct {
 	jobIndex         []meta.Op
 	jobIndexLifetime time.Duration
 
+	// namesJobs says that the refs get the delayed IDs of their messages.
+	namesJobs bool
 	// fenceEpoch is the fence epoch of the appends.
 	fenceEpoch uint64
 	appends    map[queue.SegmentID]*pendingAppend
@@ -87,7 +89,7 @@ type run struct {
 // no chunk, for example because it spans more segments than a transaction can touch, is promoted in several.
 func (p *promotion) newChunk(due []duePart) *chunk {
 	c := &chunk{fenceEpoch: p.topic.Topic.HeadFenceEpoch(), appends: make(map[queue.SegmentID]*pendingAppend)}
-	c.jobIndexLifetime = indexLifetime(p.topic)
+	c.jobIndexLifetime, c.namesJobs = indexLifetime(p.topic), p.topic.Topic.HoldsJobs()
 	for i, w := range due {
 		// A scan is not a snapshot: it can find a message both before and after an edit has moved it. A transaction with
 		// both entries would be invalid. In separate chunks, the outdated entry fails its condition and causes a new scan.
@@ -181,7 +183,8 @@ func (c *chunk) size() int {
 func (c *chunk) countFitting(e *record.Delayed, runs []run, indexOps int) int {
 	capacity := meta.MaxTransactOps - c.size() - indexOps
 	refs := make(map[queue.SegmentID]int)
-	bytes := len(e.Ref.Key) + len(e.Ref.Headers)
+	ref := c.refOf(e, run{count: 1})
+	bytes := len(ref.Key) + len(ref.Headers)
 	for i, r := range runs {
 		usedRefs, usedBytes := 0, 0
 		if d := c.appends[r.segment.ID]; d != nil {
@@ -210,13 +213,22 @@ func (c *chunk) add(e *record.Delayed, r run, now queue.Millis) *record.Ref {
 		c.appends[r.segment.ID] = d
 		c.order = append(c.order, d)
 	}
-	d.op.Refs = append(d.op.Refs, refOf(e, r.first, r.count))
-	d.bytes += len(e.Ref.Key) + len(e.Ref.Headers)
+	ref := c.refOf(e, r)
+	d.op.Refs = append(d.op.Refs, ref)
+	d.bytes += len(ref.Key) + len(ref.Headers)
 	for _, slot := range e.Slots[r.first : r.first+r.count] {
 		d.op.Buckets[r.segment.Range.LoadBucket(slot)]++
 	}
 	c.messages += r.count
 	return &d.op.Refs[len(d.op.Refs)-1]
+}
+
+func (c *chunk) refOf(e *record.Delayed, r run) record.Ref {
+	ref := refOf(e, r.first, r.count)
+	if c.namesJobs {
+		ref.SetFirstDelayedID(e.IDOf(uint32(r.first)).String())
+	}
+	return ref
 }
 
 // removeEntry adds the ops that remove an entry from the index.

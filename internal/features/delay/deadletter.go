@@ -152,9 +152,9 @@ func (v *deadLetterMover) nextChunk(w *dueEntry) *chunk {
 // markAsDeadLetter turns the ref of one message of e into a dead letter. It is visible at once, and has the default TTL
 // of its new topic.
 func (v *deadLetterMover) markAsDeadLetter(ref *record.Ref, e *record.Delayed, to topics.DeadLetterTarget) {
-	id := queue.DelayedID{Visible: e.Visible, Entry: e.ID, Index: ref.First - e.Ref.First}
-	if e.Home != nil {
-		id = *e.Home
+	id := e.IDOf(ref.First - e.Ref.First)
+	if v.topic.Topic.HoldsJobs() {
+		ref.Headers = batch.Headers(ref.Headers).Merge(map[string]string{queue.HeaderJobID: id.String()})
 	}
 	ref.Visible, ref.DefaultTTL, ref.MinExpires, ref.MaxExpires = v.now, 0, 0, 0
 	if ttl := to.Topic.Topic.Config.DefaultTTL; ttl > 0 {

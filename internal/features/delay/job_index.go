@@ -20,6 +20,9 @@ import (
 // Due returns when the message becomes visible.
 func (l Location) Due() queue.Millis { return l.entry.Visible }
 
+// Submitted returns when the message was sent.
+func (l Location) Submitted() queue.Millis { return l.entry.Ref.Created }
+
 // KeyOf returns the key of a message. It is empty if the index of the message's batch is permanently unreadable.
 func (s *Service) KeyOf(ctx context.Context, loc Location) (string, error) {
 	ref := loc.ref()
@@ -64,10 +67,7 @@ func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Durat
 	if lifetime == 0 {
 		return nil
 	}
-	first := queue.DelayedID{Visible: e.Visible, Entry: e.ID}
-	if e.Home != nil {
-		first = *e.Home
-	}
+	first := e.IDOf(0)
 	var jobs []record.IndexedJob
 	for _, r := range runs {
 		var appended record.IndexedRef
@@ -76,7 +76,7 @@ func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Durat
 			appended = ref.In(r.segment.ID)
 		}
 		for i := range r.count {
-			jobs = append(jobs, record.IndexedJob{Position: uint64(first.Index) + uint64(r.first+i), Ref: appended, Index: uint32(i)})
+			jobs = append(jobs, record.IndexedJob{Position: uint64(first.Index) + uint64(r.first+i), Ref: appended, Index: uint32(i), Submitted: e.Ref.Created})
 		}
 	}
 	ending := record.Ending{How: how, Topic: e.Topic, Entry: first, Jobs: jobs, Keep: lifetime, Committed: p.now}
@@ -100,8 +100,8 @@ func (s *Service) recordCancels(ctx context.Context, m *catalog.Map, messages []
 	}
 	now, endings := s.Clock.Millis(), make([]record.Ending, len(messages))
 	for i, loc := range messages {
-		id := *cmp.Or(loc.entry.Home, &queue.DelayedID{Visible: loc.entry.Visible, Entry: loc.entry.ID, Index: loc.index})
-		job := record.IndexedJob{Position: uint64(id.Index)}
+		id := loc.entry.IDOf(loc.index)
+		job := record.IndexedJob{Position: uint64(id.Index), Submitted: loc.Submitted()}
 		endings[i] = record.Ending{How: record.EndCancelled, Topic: m.ID(), Entry: id, Keep: longest.ResultLookup}
 		if jobQueue != nil {
 			if job.Key, err = s.KeyOf(ctx, loc); err != nil {

@@ -35,6 +35,7 @@ func FromDelivery(d *logview.Delivery) *wire.Frame {
 		f.LastAttempt, f.RunAlone = d.LastAttempt, d.RunAlone
 		f.Headers = f.Headers.Without(queue.HeaderProgress) // an upload's sender may have copied it
 	}
+	f.Headers = withJobID(f.Headers, d)
 	if d.Progress != nil {
 		f.Headers = f.Headers.Merge(map[string]string{queue.HeaderProgress: asciiJSON(d.Progress)})
 	}

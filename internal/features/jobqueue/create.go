@@ -189,6 +189,9 @@ func (p *plan) planWorkers(ctx context.Context, config topics.SubscriptionConfig
 		Topic: p.queue.ID(), Name: wire.JobQueueSubscription, ID: p.IDs.Subscription(), SubscriptionConfig: config,
 		JobQueue: true, Created: now, Modified: now,
 	}
+	if !p.isNew {
+		sub.SetOutcomesSince(now)
+	}
 	for _, c := range Companions() {
 		if *c.Setting(&given) == nil {
 			ref := record.TopicReference{Role: c.Role, Name: p.name + c.Suffix, Scope: topics.SendingScopeOf(topics.WithResultDestinations(ctx, c.Role, destinations))}

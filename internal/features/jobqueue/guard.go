@@ -30,6 +30,9 @@ func (g guard) TopicChanged(ctx context.Context, old, next *record.Topic) error 
 func (g guard) SubscriptionCreated(m *catalog.Map, sub *record.Subscription) error {
 	mark := m.Topic.JobQueueMark()
 	sub.JobQueue = sub.Name == wire.JobQueueSubscription && mark.Part == record.PartJobs && !mark.Older
+	if sub.JobQueue {
+		sub.SetOutcomesSince(sub.Created)
+	}
 	return g.CheckConfig(sub, &sub.SubscriptionConfig)
 }
 
@@ -45,6 +48,9 @@ func (guard) CheckConfig(sub *record.Subscription, c *topics.SubscriptionConfig)
 }
 
 func (g guard) SubscriptionChanged(ctx context.Context, m *catalog.Map, old, next *record.Subscription) ([]meta.Op, error) {
+	if next.JobQueue && next.ResultLookup > old.ResultLookup {
+		next.SetOutcomesSince(next.Modified)
+	}
 	followers, err := g.s.followWorkers(ctx, m, old, next)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
@@ -129,7 +130,9 @@ func (w *resultWriter) prepare(ctx context.Context) (todo []*pendingResult) {
 		m := &w.messages[r.Index]
 		p := &pendingResult{index: r.Index, output: r.Output, ack: result.Result{
 			Receipt: m.Receipt, Body: r.Body, Object: r.Object, Headers: r.Headers,
-			Job: result.NewJob(m.Key, m.Headers, m.Headers.FirstJobID(m.Visible)),
+			Job: result.NewJob(&logview.Metadata{
+				Key: m.Key, Headers: m.Headers, JobID: logview.JobID(w.source.Topic, m.loc, m.ID.Offset, m.Headers), Created: m.Created,
+			}),
 		}}
 		err := cmp.Or(r.Err, p.readSmallOutput())
 		if err == nil && w.keepsOrder && !p.isUpload() { // a refusal by the ack would come too late to stop the key's later results

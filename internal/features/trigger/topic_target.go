@@ -80,7 +80,7 @@ func forwardedHeaders(m *Message) map[string]string {
 	for name, value := range m.Headers.All() {
 		switch name {
 		case queue.HeaderHops, queue.HeaderRedriveSourceID, queue.HeaderRedriveMoved, queue.HeaderRedriveSubscription,
-			queue.HeaderJobID, headerSQSDelayed, record.HeaderPublished:
+			queue.HeaderRedriveFirstID, queue.HeaderJobID, headerSQSDelayed, record.HeaderPublished:
 		default:
 			headers[name] = value
 		}

@@ -104,6 +104,9 @@ func (n *renamer) subscription(original *record.Subscription, now queue.Millis) 
 		sub.Round.ID = n.subscriptionID(sub.Round.ID)
 	}
 	sub.FirstID, sub.Kept = "", nil
+	if sub.JobQueue {
+		sub.SetOutcomesSince(now)
+	}
 	if sub.Seek != nil { // the old cursors lack the claims that it has moved, so it has to be finished
 		seek := *sub.Seek
 		seek.ID, seek.Cut = n.subscriptionID(seek.ID), renameKeys(n, seek.Cut)

@@ -63,7 +63,7 @@ func (s *server) changePending(c *requestContext, in *wire.PendingRequest) error
 // pendingMessageOf converts an unfinished message. The key, the reason and the progress are included only with withContent.
 func pendingMessageOf(m *backlog.PendingMessage, consumers presence.List, withContent bool) wire.PendingMessage {
 	out := wire.PendingMessage{
-		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts, Consumer: consumers.NameOf(m.Consumer),
+		ID: m.ID.String(), JobID: m.JobID, State: string(m.State), Attempts: m.Attempts, Consumer: consumers.NameOf(m.Consumer),
 		VisibleAt: wire.Time(m.Visible), ClaimExpiresAt: wire.Time(m.ClaimExpires), NextAttemptAt: wire.Time(m.NextAttempt),
 		InFlightFor: m.InFlightFor.Seconds(), Overdue: m.Overdue, Behind: behindOf(m),
 	}

@@ -54,7 +54,7 @@ func (s *server) convertOutcome(c *requestContext, req lookup.Request, found loo
 	// The right on the result topic does not cover what a job's own topic holds. Under IAM, the caller's other rights are unknown,
 	// but the grant that reads a job queue's results also covers its jobs.
 	mayRead := c.token().has(req.Topic, httpapi.RightProduce, httpapi.RightConsume, httpapi.RightRead)
-	out := jobResultOf(found, mayRead && (found.Subscription.JobQueue || !s.sys.Lookup.Views.HiddenScopes))
+	out := jobResultOf(c, found, mayRead && (found.Subscription.JobQueue || !s.sys.Lookup.Views.HiddenScopes))
 	if found.Result != nil {
 		messages, _, err := s.convertPage(c, []logview.Delivery{*found.Result})
 		if err != nil {
@@ -145,7 +145,7 @@ func (s *server) getJob(c *requestContext) error {
 	if refusal != nil && found.State == wire.JobPending {
 		return refusal
 	}
-	return s.writeJSON(c.w, http.StatusOK, jobResultOf(found, true))
+	return s.writeJSON(c.w, http.StatusOK, jobResultOf(c, found, true))
 }
 
 func (s *server) cancelJob(c *requestContext) error {
@@ -165,10 +165,16 @@ func (s *server) retryJob(c *requestContext) error {
 }
 
 // jobResultOf converts an outcome, except for its result. Without withContent, it omits the key, the reason and the progress.
-func jobResultOf(job lookup.Outcome, withContent bool) wire.JobResult {
-	out := wire.JobResult{State: job.State, Phase: job.Phase, Attempts: job.Attempts, DueAt: wire.Time(job.Due), Detail: job.Detail}
+func jobResultOf(c *requestContext, job lookup.Outcome, withContent bool) wire.JobResult {
+	out := wire.JobResult{
+		State: job.State, Phase: job.Phase, Attempts: job.Attempts, Detail: job.Detail, DeadLetter: deadLetterOf(c, job.Failure),
+		DueAt: wire.Time(job.Due), SubmittedAt: wire.Time(job.Submitted), StartedAt: wire.Time(job.Started), EndedAt: wire.Time(job.Ended),
+	}
 	if job.Job != (queue.MessageID{}) {
-		out.JobID = job.Job.String()
+		out.MessageID = job.Job.String()
+	}
+	if job.State == wire.JobRemoved { // no handler has written it
+		out.Reason = job.Reason
 	}
 	if withContent {
 		out.Key, out.KeyBase64 = textOrBase64([]byte(job.Key))

@@ -172,14 +172,13 @@ func endpoints() map[string]endpoint {
 
 // The paths that get special treatment.
 const (
-	pathTopic         = "/v1/topics/{topic}"
-	pathTrigger       = pathTopic + "/subscriptions/{subscription}/trigger"
-	pathMessageStatus = pathTopic + "/subscriptions/{subscription}/messages/{id}"
-	pathMessage       = pathTopic + "/messages/{id}"
-	pathDelayed       = pathTopic + "/delayed/{id}"
-	pathObjects       = "/v1/objects/"
-	pathHealth        = "/healthz"
-	pathReady         = "/readyz"
+	pathTopic   = "/v1/topics/{topic}"
+	pathTrigger = pathTopic + "/subscriptions/{subscription}/trigger"
+	pathMessage = pathTopic + "/messages/{id}"
+	pathDelayed = pathTopic + "/delayed/{id}"
+	pathObjects = "/v1/objects/"
+	pathHealth  = "/healthz"
+	pathReady   = "/readyz"
 )
 
 // requestContext is a request with its response writer and its parsed path and query parameters. Parameters that the
@@ -296,7 +295,7 @@ func (c *requestContext) parsePath() (err error) {
 		return queue.Invalid("segment", nil, "is not a segment id")
 	}
 	switch c.Pattern {
-	case pathMessage, pathMessageStatus:
+	case pathMessage:
 		c.message, err = queue.ParseMessageID(c.PathValue("id"))
 	case pathDelayed:
 		c.delayed, err = queue.ParseDelayedID(c.PathValue("id"))

@@ -79,9 +79,25 @@ func (f *Frame) commonFields() Delivered {
 	return d
 }
 
+// overrides returns the headers that the frame adds to each record of its batch.
+func (f *Frame) overrides() map[string]string { return f.Headers.Without(queue.HeaderFirstJobID).Map() }
+
+// setJobID gives a job the header with its ID, unless that is the ID of its message. It replaces one that its sender has copied.
+func (f *Frame) setJobID(d *Delivered) {
+	switch first, ok := f.Headers.Get(queue.HeaderFirstJobID); {
+	case !ok:
+	case first == "":
+		d.Headers = d.Headers.Without(queue.HeaderJobID)
+	default:
+		d.Headers = d.Headers.Merge(map[string]string{queue.HeaderJobID: queue.NthID(first, int(d.ID.Offset-f.Offset))})
+	}
+}
+
 func (f *Frame) payloadMessage() (Delivered, error) {
 	d := f.commonFields()
 	d.BodyCRC, d.HasCRC = f.CRC, f.HasCRC
+	d.Headers = d.Headers.Without(queue.HeaderFirstJobID)
+	f.setJobID(&d)
 	if f.Reference != nil {
 		d.BodyLen = f.Reference.Len
 		return d, nil
@@ -106,7 +122,7 @@ func (f *Frame) yieldFromIndex(yield func(Delivered, error) bool) {
 		yield(Delivered{}, err)
 		return
 	}
-	overrides, h, d := f.Headers.Map(), index.Header(), f.commonFields()
+	overrides, h, d := f.overrides(), index.Header(), f.commonFields()
 	for i, e := range index.EntriesOf(int(f.First), f.Count) {
 		f.setRecord(&d, i, &e, overrides, &h)
 		if !yield(d, nil) {
@@ -134,7 +150,7 @@ func (f *Frame) yieldInline(yield func(Delivered, error) bool) {
 		yield(Delivered{}, err)
 		return
 	}
-	overrides, h, d := f.Headers.Map(), r.Index().Header(), f.commonFields()
+	overrides, h, d := f.overrides(), r.Index().Header(), f.commonFields()
 	// With CodecZstd bodies are in a buffer that the next block overwrites.
 	volatile := h.Codec != batch.CodecNone
 	var rec batch.Record
@@ -181,6 +197,7 @@ func (f *Frame) setRecord(d *Delivered, i int, e *batch.Entry, overrides map[str
 	if len(overrides) > 0 {
 		d.Headers = d.Headers.Merge(overrides)
 	}
+	f.setJobID(d)
 	d.Record, d.BodyLen, d.BodyCRC, d.HasCRC = i, e.BodyLen, e.BodyCRC, true
 	d.BodyPos = int64(h.PrefixLen()) + e.BodyPos
 	if h.Codec != batch.CodecNone {

@@ -2,7 +2,7 @@ package wire
 
 // MessageStatus says where one message stands in a subscription.
 type MessageStatus struct {
-	// ID is the message's current ID. It differs from that of the request if a subscription with lookups has had the message redriven.
+	// ID is the message's current ID. It differs from that of the request after a promotion or a redrive that a lookup follows.
 	ID string `json:"id"`
 	// State is PendingReady, PendingInFlight, PendingWaiting, MessageFinished, MessageFiltered or MessageNotStored.
 	State string `json:"state"`
@@ -23,7 +23,7 @@ type MessageStatus struct {
 	Overdue bool   `json:"overdue,omitempty"`
 	// Outcome says how the message was finished, if State is MessageFinished.
 	Outcome string `json:"outcome,omitempty"`
-	// OutcomeDetail says why the outcome is OutcomeUnknown. It is text for people, and its wording may change.
+	// OutcomeDetail says why the outcome is OutcomeUnknown or OutcomeRemoved. It is text for people, and its wording may change.
 	OutcomeDetail string `json:"outcome_detail,omitempty"`
 	// DeadLetter is set for OutcomeDeadLettered, unless the caller may not see the dead-letter topic. Reason is then that of
 	// the dead letter.
@@ -46,6 +46,8 @@ const (
 	OutcomeDeadLettered = "dead_lettered"
 	// OutcomeCancelled means that the message is a cancelled job.
 	OutcomeCancelled = "cancelled"
+	// OutcomeRemoved means that the message is a job in the state JobRemoved.
+	OutcomeRemoved = "removed"
 	// OutcomeUnknown means that the server can neither find a dead letter nor conclude that there was an ack.
 	OutcomeUnknown = "unknown"
 )

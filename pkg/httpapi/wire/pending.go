@@ -5,7 +5,9 @@ import "encoding/json"
 // PendingMessage is a message that a subscription has not finished, without its body. The key, the reason and the
 // progress are absent unless the caller may read messages.
 type PendingMessage struct {
-	ID        string `json:"id"`
+	ID string `json:"id"`
+	// JobID is the ID that the send of a job returned, if that is another one.
+	JobID     string `json:"job_id,omitempty"`
 	Key       string `json:"key,omitempty"`
 	KeyBase64 string `json:"key_base64,omitempty"`
 	// State is PendingReady, PendingInFlight or PendingWaiting.

@@ -18,7 +18,7 @@ type ResultIn struct {
 
 // JobResult is the response to GET results/{id}, and without Result to GET jobs/{id}.
 type JobResult struct {
-	// State is JobPending, JobSucceeded, JobDeadLettered, JobCancelled or JobFinished.
+	// State is JobPending, JobSucceeded, JobDeadLettered, JobCancelled, JobRemoved or JobFinished.
 	State string `json:"state"`
 	// Phase is set for JobPending: PhaseDelayed, PhaseQueued, PhaseRunning or PhaseRetrying.
 	Phase string `json:"phase,omitempty"`
@@ -27,17 +27,24 @@ type JobResult struct {
 	KeyBase64 string `json:"key_base64,omitempty"`
 	// Attempts counts the deliveries since the job's send or latest redrive, including one that is running.
 	Attempts uint32 `json:"attempts,omitempty"`
-	// Reason is why the job was dead-lettered, or why the last attempt of a pending job failed.
+	// Reason is why the job was dead-lettered, or why the last attempt of a pending job failed. For JobRemoved, it is
+	// RemovedPurged, RemovedSkipped or RemovedExpired, if that is known.
 	Reason string `json:"reason,omitempty"`
 	// Progress is the last value that a handler has reported.
 	Progress json.RawMessage `json:"progress,omitempty"`
 	// DueAt is when a job that is delayed or retrying can be claimed.
 	DueAt Time `json:"due_at,omitzero"`
-	// JobID is the job's current ID in its topic. A delayed job has none until it is due, and a redrive changes it.
-	JobID string `json:"job_id,omitempty"`
-	// Result is set for JobSucceeded.
+	// SubmittedAt is when the job was sent, StartedAt when its running attempt began, and EndedAt when it ended. Each is absent if it is unknown.
+	SubmittedAt Time `json:"submitted_at,omitzero"`
+	StartedAt   Time `json:"started_at,omitzero"`
+	EndedAt     Time `json:"ended_at,omitzero"`
+	// MessageID is the ID of the job's current message. A delayed job has none until it is due, and a retry changes it.
+	MessageID string `json:"message_id,omitempty"`
+	// DeadLetter is where a failed job's input and stack trace are, if the caller may see that topic.
+	DeadLetter *DeadLetterLocation `json:"dead_letter,omitempty"`
+	// Result is set for JobSucceeded, if the job has one that is still kept.
 	Result *Message `json:"result,omitempty"`
-	// Detail says why a finished job has no result. It is text for people, and its wording may change.
+	// Detail says why a job that has ended has no result, if that is not plain. It is text for people, and its wording may change.
 	Detail string `json:"detail,omitempty"`
 }
 
@@ -63,15 +70,24 @@ type EndedJob struct {
 const (
 	// JobPending means that the job is delayed, waiting or running.
 	JobPending = "pending"
-	// JobSucceeded means that the job was acknowledged with a result.
+	// JobSucceeded means that the job was acknowledged. Outside a job queue, it also has a result.
 	JobSucceeded = "succeeded"
 	// JobDeadLettered means that the job was moved to the dead-letter topic.
 	JobDeadLettered = "dead_lettered"
 	// JobCancelled means that the job was cancelled. It has neither a result nor a dead letter.
 	JobCancelled = "cancelled"
-	// JobFinished means that the job has ended and no result can be found: it was acknowledged without one or removed, or
-	// its result is no longer kept.
+	// JobRemoved means that a job of a job queue was purged, skipped by a seek, or has expired.
+	JobRemoved = "removed"
+	// JobFinished, which no job queue has, means that the job has ended and no result can be found: it was acknowledged without
+	// one or removed, or its result is no longer kept.
 	JobFinished = "finished"
+)
+
+// The values of JobResult.Reason for JobRemoved.
+const (
+	RemovedPurged  = "purged"
+	RemovedSkipped = "skipped"
+	RemovedExpired = "expired"
 )
 
 // The values of JobResult.Phase.

@@ -684,7 +684,11 @@ export type JobResult = {
     reason?: string;
     progress?: unknown;
     due_at?: string;
-    job_id?: string;
+    submitted_at?: string;
+    started_at?: string;
+    ended_at?: string;
+    message_id?: string;
+    dead_letter?: DeadLetterLocation;
     result?: Message;
     detail?: string;
 };
@@ -724,6 +728,7 @@ export type DeadLetterLocation = {
 
 export type PendingMessage = {
     id: string;
+    job_id?: string;
     key?: string;
     key_base64?: string;
     state: string;

@@ -181,7 +181,7 @@ func (f *distributedFixture) wantChanged(req backlog.PendingChange, want int) {
 
 func (f *distributedFixture) wantState(off queue.Offset, want backlog.PendingState) {
 	f.t.Helper()
-	if got, err := f.Lookup.MessageStatus(f.t.Context(), "orders", "billing", f.id(off)); got.State != want || err != nil {
+	if got, err := f.Lookup.MessageStatus(f.t.Context(), "orders", "billing", f.id(off).String()); got.State != want || err != nil {
 		f.t.Errorf("message %d has the state %q and error %v, want %q", off, got.State, err, want)
 	}
 }

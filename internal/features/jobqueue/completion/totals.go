@@ -43,10 +43,14 @@ func (s *Service) totals(ctx context.Context, m *catalog.Map, sub *record.Subscr
 	}
 	accounted := sub.Round.Before + st.Ready + st.InFlight - st.Stopping + st.Delayed + sum.Succeeded + sum.DeadLettered + sum.Cancelled + sum.Foreign
 	failed := sum.DeadLettered - min(sum.DeadLettered, sum.Retried)
-	return record.Totals{
+	totals := record.Totals{
 		Succeeded: sum.Succeeded, DeadLettered: failed + sum.DelayedDeadLettered, Cancelled: sum.Cancelled + sum.DelayedCancelled,
 		Removed: appended - min(appended, accounted),
-	}, nil
+	}
+	if sub.CancelsByPurge(m.Topic) {
+		totals.Cancelled, totals.Removed = totals.Cancelled+totals.Removed, 0
+	}
+	return totals, nil
 }
 
 // ends returns the end of each segment, where possible as the status has seen it. Later messages would seem to be removed.

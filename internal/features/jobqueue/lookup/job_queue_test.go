@@ -73,7 +73,7 @@ func (f *fixture) messageID(id string) queue.MessageID {
 
 func (f *fixture) messageStatus(id queue.MessageID) lookup.MessageStatus {
 	f.t.Helper()
-	status, err := f.Lookup.MessageStatus(f.t.Context(), f.jobs, worker, id)
+	status, err := f.Lookup.MessageStatus(f.t.Context(), f.jobs, worker, id.String())
 	f.Must(err)
 	return status
 }
@@ -288,7 +288,7 @@ func TestUnknownIDsAreNeverFinished(t *testing.T) {
 			}
 			f.promote()
 		}
-		_, err = f.Lookup.MessageStatus(ctx, f.jobs, worker, f.messageID(others[0]))
+		_, err = f.Lookup.MessageStatus(ctx, f.jobs, worker, others[0])
 		teststore.WantCode(f.t, err, queue.CodeMessageNotFound)
 	})
 }

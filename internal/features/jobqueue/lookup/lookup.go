@@ -2,7 +2,8 @@
 // record.JobIndex records that acks, dead letters, cancels, promotions and redrives write in their transactions.
 //
 // Invariants:
-//   - A job whose result or dead letter is committed is never reported as finished while its record lasts.
+//   - A job whose result or dead letter is committed is never reported as finished or removed while its record lasts.
+//   - In a job queue, a job is removed only if it would still have the record of any other outcome. Otherwise it is not found.
 //   - An ID of which neither a record nor the topic knows is not found, and never finished.
 //   - A subscription that does not send its results to the caller's topic looks like one that does not exist.
 //   - The package changes no record.
@@ -79,7 +80,10 @@ type Outcome struct {
 	Delayed queue.DelayedID
 	record.JobDetails
 	Progress []byte
-	Due      queue.Millis
+	// Due, Submitted, Started and Ended are the times of wire.JobResult.
+	Due, Submitted, Started, Ended queue.Millis
+	// Failure has the dead letter of a job in a job queue.
+	Failure backlog.Outcome
 	// Result is set by Get, for wire.JobSucceeded.
 	Result *logview.Delivery
 

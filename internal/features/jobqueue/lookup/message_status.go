@@ -19,18 +19,28 @@ type MessageStatus struct {
 	Outcome backlog.Outcome
 }
 
-// MessageStatus returns the status of a message. If the subscription has lookups, it is that of a lookup, and so follows redrives.
+// MessageStatus returns the status of a message, by its ID or its delayed ID. If the subscription has lookups, it is that of a lookup,
+// and so follows promotions and redrives. Its ID is zero unless the message has had an offset.
 //
-// Errors: NotFound for the topic or the subscription, and with CodeMessageNotFound as for Get; Corrupt; the stores'.
-func (s *Service) MessageStatus(ctx context.Context, topic, subscription string, id queue.MessageID) (status MessageStatus, err error) {
-	q := &query{request: &request{Service: s, req: Request{Topic: topic, Subscription: subscription}}, id: id.String(), job: id}
-	if err := q.readSubscription(ctx, s.Views.ReloadSubscription); err != nil {
-		return status, err
+// Errors: NotFound for the topic or the subscription, and with CodeMessageNotFound as for Get; Invalid; Corrupt; the stores'.
+func (s *Service) MessageStatus(ctx context.Context, topic, subscription, id string) (status MessageStatus, _ error) {
+	q, err := (&request{Service: s, req: Request{Topic: topic, Subscription: subscription}}).newQuery(id)
+	if err == nil {
+		err = q.readSubscription(ctx, s.Views.ReloadSubscription)
 	}
-	if q.sub.ResultLookup == 0 && !q.sub.JobQueue {
-		status.PendingMessage, err = s.Backlog.MessageStatusIn(ctx, q.topic, q.sub, id)
-	} else {
+	switch {
+	case err != nil:
+		return status, err
+	case q.sub.ResultLookup == 0 && q.hasJobID():
+		status.PendingMessage, err = s.Backlog.MessageStatusIn(ctx, q.topic, q.sub, q.job)
+	default:
 		status, err = q.lookUpStatus(ctx)
+	}
+	if q.sub.ResultLookup == 0 && !q.hasJobID() && queue.CodeOf(err) == queue.CodeMessageNotFound {
+		return status, &queue.Error{
+			Op: "get message status", Subject: id, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound,
+			Message: "no message with this ID is delayed any longer, and without result_lookup the subscription cannot know what became of it",
+		}
 	}
 	if err == nil {
 		err = s.Backlog.ExplainInFlight(ctx, q.topic, q.sub, &status.PendingMessage)
@@ -46,7 +56,7 @@ func (s *Service) MessageStatus(ctx context.Context, topic, subscription string,
 
 // lookUpStatus leaves the outcome of a finished message empty if that can only be inferred.
 func (q *query) lookUpStatus(ctx context.Context) (status MessageStatus, _ error) {
-	out, err := q.follow(ctx)
+	out, err := q.followToEnd(ctx)
 	if err != nil {
 		return status, err
 	}
@@ -54,13 +64,19 @@ func (q *query) lookUpStatus(ctx context.Context) (status MessageStatus, _ error
 	switch {
 	case out.State == wire.JobCancelled:
 		status.Outcome.Kind = wire.OutcomeCancelled
+	case out.Failure.Kind != "":
+		status.Outcome = out.Failure
 	case out.State == wire.JobDeadLettered:
 		status.Outcome, err = q.deadLetterOutcome(ctx, out)
+	case out.State == wire.JobRemoved:
+		status.Outcome = backlog.Outcome{Kind: wire.OutcomeRemoved, Detail: out.Detail}
 	case out.recorded.rec != nil:
 		status.Outcome.Kind = wire.OutcomeAcknowledged
-	case out.State == wire.JobPending && out.message.State == "": // its redrive is still being committed
+	case out.Phase == wire.PhaseDelayed && out.message.State == "":
+		status.State, status.NextAttempt = backlog.PendingWaiting, out.Due
+	case out.State == wire.JobPending && out.message.State == "": // its promotion or redrive is still to be committed
 		status.State = backlog.PendingReady
-	case out.message.State == "", out.message.State == backlog.MessageFinished && q.sub.JobQueue:
+	case out.message.State == "", out.State == stateUnknown && out.message.State != backlog.MessageFiltered:
 		status.Outcome = backlog.Outcome{Kind: wire.OutcomeUnknown, Detail: out.Detail}
 	default:
 		status.PendingMessage = out.message

@@ -20,20 +20,19 @@ import (
 // maxAttempts bounds how often the read of one ID starts over because a record has changed. Each of its keys is written at most twice.
 const maxAttempts = 32
 
-// The details of finished jobs.
+// The details of jobs that have ended without a result.
 const (
-	detailNoResult       = "the job was acknowledged without a result or was skipped, or its result_lookup time has passed"
-	detailNoRecord       = "the job was purged or skipped by a seek, or its result_lookup time has passed"
-	detailBackfillCancel = "the job was removed when its backfill was cancelled, or its result_lookup time has passed"
-	detailNotStored      = "the job has expired or was removed from its topic, and has no result within the result_lookup time"
-	detailFiltered       = "the job is not for this subscription, because of its filter or a redrive"
-	detailLookupEnded    = "the job's result_lookup time has passed"
-	detailResultGone     = "the job had a result, which has expired or was removed from the result topic"
-	detailOtherTopic     = "the job's result went to an earlier result topic"
-	detailExpired        = "the job expired while it was delayed"
-	detailDropped        = "the job has expired or was purged while it was delayed"
-	detailDelayedCancel  = "the job was cancelled or replaced while it was delayed"
-	detailJobGone        = "the job was removed from its topic"
+	detailNoResult      = "the job was acknowledged without a result or was skipped, or its result_lookup time has passed"
+	detailPurged        = "the job was purged"
+	detailNotStored     = "the job has expired or was removed from its topic, and has no result within the result_lookup time"
+	detailFiltered      = "the job is not for this subscription, because of its filter or a redrive"
+	detailLookupEnded   = "the job's result_lookup time has passed"
+	detailResultGone    = "the job had a result, which has expired or was removed from the result topic"
+	detailOtherTopic    = "the job's result went to an earlier result topic"
+	detailExpired       = "the job expired while it was delayed"
+	detailDropped       = "the job has expired or was purged while it was delayed"
+	detailDelayedCancel = "the job was cancelled or replaced while it was delayed"
+	detailJobGone       = "the job was removed from its topic"
 )
 
 // query is the lookup of one job.
@@ -46,6 +45,9 @@ type query struct {
 	delayed queue.DelayedID
 	// forwarded is set once a record has led to job, which proves that the topic has had it.
 	forwarded bool
+	// appended is when that record was written. submitted and progress are those of the job's earlier messages.
+	appended, submitted queue.Millis
+	progress            []byte
 	// delayedKey is nil until the key of the delayed job has been read.
 	delayedKey *string
 	// edited is the delayed job's place in the delayed index, once that has been read. It differs from delayed after an edit.
@@ -61,7 +63,19 @@ type query struct {
 func (q *query) hasJobID() bool { return q.job.Segment != "" }
 
 // follow returns the job's state.
-func (q *query) follow(ctx context.Context) (out Outcome, err error) {
+func (q *query) follow(ctx context.Context) (Outcome, error) { return q.known(q.followToEnd(ctx)) }
+
+// known replaces stateUnknown by an error.
+func (q *query) known(out Outcome, err error) (Outcome, error) {
+	if err == nil && out.State == stateUnknown {
+		return Outcome{}, &queue.Error{
+			Op: "look up job", Subject: q.id, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound, Message: "the outcome is unknown: " + out.Detail,
+		}
+	}
+	return out, err
+}
+
+func (q *query) followToEnd(ctx context.Context) (out Outcome, err error) {
 	for out.State == "" && err == nil {
 		out, err = q.step(ctx)
 	}
@@ -81,12 +95,13 @@ func (q *query) step(ctx context.Context) (out Outcome, _ error) {
 	if err != nil {
 		return Outcome{}, err
 	}
-	out.Topic, out.Subscription = q.topic, q.sub
+	out.Topic, out.Subscription, out.Submitted = q.topic, q.sub, cmp.Or(q.submitted, out.Submitted)
+	if out.Progress == nil { // a retry continues from the checkpoint
+		out.Progress = q.progress
+	} else if out.State == "" && q.sub.JobQueue {
+		q.progress = out.Progress
+	}
 	return out, nil
-}
-
-func (q *query) finished(detail string) Outcome {
-	return Outcome{State: wire.JobFinished, Job: q.job, Detail: detail}
 }
 
 func (q *query) errUnknown() error {
@@ -99,16 +114,17 @@ func (q *query) errUnknown() error {
 // forward is the step to the message that a promotion or a redrive has appended.
 func (q *query) forward(ctx context.Context, to entry) (Outcome, error) {
 	id, found, err := q.messageOf(ctx, to)
+	q.submitted = cmp.Or(q.submitted, to.job.Submitted)
 	switch {
 	case err != nil:
 		return Outcome{}, err
 	case found:
-		q.job, q.forwarded = id, true
+		q.job, q.forwarded, q.appended = id, true, to.rec.Written
 		return Outcome{}, nil
 	case q.mayBeCommitting(to.rec):
 		return Outcome{State: wire.JobPending, Phase: wire.PhaseQueued}, nil
 	}
-	return q.finished(detailJobGone), nil
+	return q.removed(wire.RemovedPurged, detailJobGone), nil
 }
 
 // mayBeCommitting reports whether a record is so recent that it may have become visible before the append in its transaction.
@@ -119,21 +135,23 @@ func (q *query) mayBeCommitting(rec *record.JobIndex) bool {
 // readDelayed is the step for a delayed ID.
 func (q *query) readDelayed(ctx context.Context) (Outcome, error) {
 	index, err := q.readIndex(ctx)
-	switch {
-	case err != nil:
+	if err != nil {
 		return Outcome{}, err
+	}
+	q.submitted = cmp.Or(q.submitted, index.job.Submitted)
+	switch {
 	case index.rec == nil:
 		return q.readDelayedEntry(ctx, index)
 	case index.rec.Outcome == record.JobsAppended:
 		return q.forward(ctx, index.entry)
 	case index.rec.Outcome == record.JobsDeadLettered:
-		return Outcome{State: wire.JobDeadLettered, JobDetails: record.JobDetails{Reason: delay.ReasonSealed}}, nil
+		return Outcome{State: wire.JobDeadLettered, JobDetails: record.JobDetails{Reason: delay.ReasonSealed}, Ended: index.rec.Written}, nil
 	case index.rec.Outcome == record.JobsDropped:
-		return q.finished(detailDropped), nil
+		return q.removed("", detailDropped), nil
 	case q.sub.JobQueue:
-		return Outcome{State: wire.JobCancelled, JobDetails: index.job.JobDetails}, nil
+		return Outcome{State: wire.JobCancelled, JobDetails: index.job.JobDetails, Ended: index.rec.Written}, nil
 	}
-	return q.finished(detailDelayedCancel), nil
+	return q.removed("", detailDelayedCancel), nil
 }
 
 // readDelayedEntry returns the state of a delayed job that has no record.
@@ -142,13 +160,14 @@ func (q *query) readDelayedEntry(ctx context.Context, index *snapshot) (Outcome,
 	now := q.Clock.Millis()
 	switch {
 	case errors.Is(err, delay.ErrPurged):
-		return q.finished(detailDropped), q.confirm(ctx, index)
+		return q.removed(wire.RemovedPurged, detailDropped), q.confirm(ctx, index)
 	case delay.IsGone(err):
 		return Outcome{}, cmp.Or(q.confirm(ctx, index), q.errUnknown())
 	case err != nil:
 		return Outcome{}, err
-	case loc.Expired(now):
-		return q.finished(detailExpired), q.confirm(ctx, index)
+	}
+	if q.submitted = loc.Submitted(); loc.Expired(now) {
+		return q.removed(wire.RemovedExpired, detailExpired), q.confirm(ctx, index)
 	}
 	q.edited = loc.Place()
 	if q.delayedKey == nil {
@@ -172,7 +191,10 @@ func (q *query) readMessage(ctx context.Context) (out Outcome, _ error) {
 	case err != nil:
 		return Outcome{}, err
 	case index.marks.IsCancelled(q.job.Offset): // the marks outlast a seek and the lookup time
-		out = Outcome{State: wire.JobCancelled, Job: q.job, JobDetails: index.job.JobDetails}
+		out = Outcome{State: wire.JobCancelled, Job: q.job, JobDetails: index.job.JobDetails, Submitted: index.job.Submitted}
+		if index.rec != nil && index.rec.Outcome == record.JobsCancelled {
+			out.Ended = index.rec.Written
+		}
 	case index.rec != nil && index.rec.Round == q.sub.ID:
 		out, err = q.outcomeIn(ctx, index)
 	default:
@@ -194,7 +216,7 @@ func (q *query) readCursor(ctx context.Context, index *snapshot) (Outcome, error
 	}
 	out := q.describe(status)
 	// A job queue's replay does not run the earlier message of a retried job, so the retry decides.
-	if out.State == wire.JobPending && (!q.sub.JobQueue || !index.wasRedriven()) {
+	if out.Phase != "" && (!q.sub.JobQueue || !index.wasRedriven()) {
 		return out, nil
 	}
 	if err := q.confirm(ctx, index); err != nil {
@@ -210,8 +232,11 @@ func (q *query) readCursor(ctx context.Context, index *snapshot) (Outcome, error
 		return q.forward(ctx, index.redrive)
 	case seg == nil && !q.forwarded:
 		return Outcome{}, q.errUnknown()
+	case out.Phase == "":
+		out, err = q.withoutRecord(ctx, seg, status, index)
+		out.Key, out.Submitted, out.message = string(status.Key), status.Created, status
 	}
-	return out, nil
+	return out, err
 }
 
 // findSegment returns the segment of q.job, or nil. A promotion or a redrive may have led to one that is newer than q.topic.
@@ -228,16 +253,20 @@ func (q *query) findSegment(ctx context.Context) (*record.Segment, error) {
 	return m.Find(ctx, q.job.Segment)
 }
 
-// describe returns the state of a job as its cursor and its message show it.
+// describe returns the state of a job as its cursor and its message show it. It has no phase if the job has left the cursor.
 func (q *query) describe(msg backlog.PendingMessage) Outcome {
 	out := Outcome{
 		State: wire.JobPending, Job: q.job, JobDetails: record.JobDetails{Key: string(msg.Key), Attempts: msg.Attempts, Reason: msg.Reason}, message: msg,
+		Submitted: msg.Created,
 	}
 	switch msg.State {
 	case backlog.PendingReady:
 		out.Phase = wire.PhaseQueued
 	case backlog.PendingInFlight:
 		out.Phase = wire.PhaseRunning
+		if q.sub.JobQueue {
+			out.Started = msg.Started
+		}
 	case backlog.PendingWaiting:
 		switch {
 		case msg.Attempts > 0:
@@ -247,47 +276,40 @@ func (q *query) describe(msg backlog.PendingMessage) Outcome {
 		default:
 			out.Phase = wire.PhaseQueued
 		}
-	case backlog.MessageFinished:
-		out.State, out.Detail = wire.JobFinished, detailNoResult
-		switch {
-		case q.topic.Topic.Config.Attributes[record.BackfillCancelled] != "":
-			out.Detail = detailBackfillCancel
-		case q.sub.JobQueue:
-			out.Detail = detailNoRecord
-		}
-	case backlog.MessageNotStored:
-		out.State, out.Detail = wire.JobFinished, detailNotStored
-	case backlog.MessageFiltered:
-		out.State, out.Detail = wire.JobFinished, detailFiltered
+	case backlog.MessageFinished, backlog.MessageNotStored, backlog.MessageFiltered:
 	}
 	return out
 }
 
 // outcomeIn is the step for a message whose record says how it has ended.
-func (q *query) outcomeIn(ctx context.Context, index *snapshot) (Outcome, error) {
-	out := Outcome{Job: q.job, JobDetails: index.job.JobDetails, recorded: index.entry}
+func (q *query) outcomeIn(ctx context.Context, index *snapshot) (_ Outcome, err error) {
+	out := Outcome{Job: q.job, JobDetails: index.job.JobDetails, recorded: index.entry, Submitted: index.job.Submitted, Ended: index.rec.Written}
 	switch rec := index.rec; {
 	case index.wasRedriven():
 		return q.forward(ctx, index.redrive)
 	case rec.Expires <= q.Clock.Millis(): // stores delete expired records late
-		return q.finished(detailLookupEnded), nil
+		return q.forgotten(detailLookupEnded), nil
 	case rec.Outcome == record.JobsDeadLettered:
-		out.State = wire.JobDeadLettered
+		out.State, out.Topic, out.Subscription = wire.JobDeadLettered, q.topic, q.sub
+		if q.sub.JobQueue {
+			out.Failure, err = q.deadLetterOutcome(ctx, out)
+		}
 	case rec.Outcome == record.JobsCancelled:
 		out.State = wire.JobCancelled
-	case rec.Outcome == record.JobsAcknowledged:
-		out.State = wire.JobFinished
-	case q.results == nil:
+	case rec.Outcome == record.JobsAcknowledged, q.results == nil:
 		out.State = wire.JobSucceeded
 	default:
 		return q.withResult(ctx, out)
 	}
-	return out, nil
+	return out, err
 }
 
 // withResult completes the outcome of a job that has had a result.
 func (q *query) withResult(ctx context.Context, out Outcome) (Outcome, error) {
 	out.State, out.Detail = wire.JobFinished, detailResultGone
+	if q.sub.JobQueue {
+		out.State = wire.JobSucceeded
+	}
 	if out.recorded.rec.Destination != q.results.ID() {
 		out.Detail = detailOtherTopic
 		return out, nil
@@ -295,7 +317,7 @@ func (q *query) withResult(ctx context.Context, out Outcome) (Outcome, error) {
 	id, found, err := q.resultOf(ctx, out.recorded)
 	if !found {
 		if q.mayBeCommitting(out.recorded.rec) {
-			out.State, out.Phase, out.Detail = wire.JobPending, wire.PhaseRunning, ""
+			out.State, out.Phase, out.Detail, out.Ended = wire.JobPending, wire.PhaseRunning, "", 0
 		}
 		return out, err
 	}

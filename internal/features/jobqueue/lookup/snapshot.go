@@ -25,6 +25,8 @@ type snapshot struct {
 	marks    *record.CancelMarks
 	progress *record.JobProgress
 	read     *indexRead
+	// mayBeReplaced says that a replay may have written another record in place of the job's.
+	mayBeReplaced bool
 }
 
 // indexRead names the records of a job: those of its result index, or of its promotion index while it has no message ID, and some more.
@@ -108,6 +110,7 @@ func (q *query) snapshotOf(read *indexRead) *snapshot {
 		case *record.JobIndex:
 			switch job, has := rec.Find(read.position); {
 			case !has:
+				s.mayBeReplaced = s.mayBeReplaced || rec.Replayed || len(rec.Submitted) == 0 // older records have neither
 			case rec.JobIndexID != read.id:
 				s.redrive = entry{rec, job}
 			case s.rec == nil || q.isNewer(rec, s.rec):

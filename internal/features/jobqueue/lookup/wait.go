@@ -140,7 +140,7 @@ func (r *request) lookUp(ctx context.Context, w *watch, add func(Ended) bool) (m
 				return nil, err
 			}
 		}
-		out, err := q.step(ctx)
+		out, err := q.known(q.step(ctx))
 		switch {
 		case err != nil && !concernsOneJob(err):
 			return nil, err

@@ -226,7 +226,7 @@ func (a *ack) readJobs(ctx context.Context, entries []*entry) {
 		return
 	}
 	for i, job := range a.consumer.Views.NewLocator(view).ReadMetadata(ctx, ids) {
-		unknown[i].Job, unknown[i].err = NewJob(job.Key, job.Headers, job.FirstJobID), job.Err
+		unknown[i].Job, unknown[i].err = NewJob(&job), job.Err
 	}
 }
 

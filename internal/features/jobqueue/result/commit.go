@@ -133,7 +133,7 @@ func indexedJobs(ctx context.Context, t *consume.Transaction, entries []*entry) 
 	jobs := make([]record.IndexedJob, len(entries))
 	for i, e := range entries {
 		offset := e.Receipt.Lo
-		jobs[i] = record.IndexedJob{Position: uint64(offset), JobDetails: record.JobDetails{Key: string(e.Job.Key), Attempts: attempts[offset]}}
+		jobs[i] = record.IndexedJob{Position: uint64(offset), JobDetails: record.JobDetails{Key: string(e.Job.Key), Attempts: attempts[offset]}, Submitted: e.Job.Created}
 	}
 	return jobs, err
 }

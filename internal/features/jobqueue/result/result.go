@@ -7,6 +7,7 @@
 package result
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/core/quota"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
@@ -74,16 +76,17 @@ type Job struct {
 	Key []byte
 	// Hops is the job's own count, as HopsOf returns it. The result has one more.
 	Hops int
-	// FirstID is the job's queue.HeaderJobID, if it was redriven.
+	// FirstID is the job's ID, if that is not the one of its message. Created is when that was sent.
 	FirstID string
+	Created queue.Millis
 	// TraceParent is the job's trace context, if it has a valid one.
 	TraceParent string
 }
 
 // NewJob returns what the result of a message inherits.
-func NewJob(key []byte, headers batch.Headers, firstID string) *Job {
-	parent, _ := headers.Get(tracecontext.HeaderParent)
-	return &Job{Key: key, Hops: HopsOf(headers), FirstID: firstID, TraceParent: tracecontext.Parse(parent, "").Parent}
+func NewJob(m *logview.Metadata) *Job {
+	parent, _ := m.Headers.Get(tracecontext.HeaderParent)
+	return &Job{Key: m.Key, Hops: HopsOf(m.Headers), FirstID: m.JobID, Created: m.Created, TraceParent: tracecontext.Parse(parent, "").Parent}
 }
 
 // HopsOf returns the hop count in a message's headers. An invalid number counts as 0.
@@ -111,8 +114,8 @@ func (r *Result) message(source *catalog.Map, sub *record.Subscription) produce.
 	headers[queue.HeaderResultSourceID] = r.JobID().String()
 	headers[queue.HeaderHops] = strconv.Itoa(r.Job.Hops + 1)
 	delete(headers, queue.HeaderJobID) // the handler may have copied it from another job
-	if r.Job.FirstID != "" {
-		headers[queue.HeaderJobID] = r.Job.FirstID
+	if r.Job.FirstID != "" || sub.JobQueue {
+		headers[queue.HeaderJobID] = cmp.Or(r.Job.FirstID, r.JobID().String())
 	}
 	// A container or a script has no context of its own to send.
 	if _, traced := headers[tracecontext.HeaderParent]; !traced && r.Job.TraceParent != "" {

@@ -55,6 +55,7 @@ func everyKind() []meta.Record {
 		&record.JobIndex{
 			JobIndexID: record.JobIndexID{Owner: string(topID), Subject: string(segID)}, Pivot: 8, Expires: 1 << 45,
 			Refs: []record.IndexedRef{{Segment: segID, ID: record.RefID{1}, Count: 3}}, Runs: []record.JobRun{{Position: 7, Count: 3}},
+			Submitted: []record.TimeRun{{At: 900, Count: 1}, {At: 700, Count: 2}}, Replayed: true,
 		},
 		&record.Attempt{Topic: topID, Token: "k-abc", Hash: "00", Nonce: [16]byte{9}, Response: []byte("{}"), Expires: 1 << 45},
 		&record.Lease{Name: "compact/x", Owner: "o", Epoch: 3, TTL: time.Minute, Free: true, Value: 5},

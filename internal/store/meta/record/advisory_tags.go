@@ -25,8 +25,12 @@ const (
 	backoffJitterTag       AdvisoryTag = 5
 	startedTag             AdvisoryTag = 6
 	// HasOverdueTag is set once the subscription has had an overdue handler. Only then is its list of those read.
-	HasOverdueTag AdvisoryTag = 7
+	HasOverdueTag    AdvisoryTag = 7
+	outcomesSinceTag AdvisoryTag = 8
 )
+
+// timeMarksTag is the only entry of a Segment.
+const timeMarksTag AdvisoryTag = 1
 
 // The entries of a ReaderGroup. A ReaderMember has only passedExpiryTag.
 const (

@@ -40,6 +40,11 @@ type Delayed struct {
 	Advisory Advisory `json:"-"`
 }
 
+// IDOf returns the ID that the send of message i has returned.
+func (d *Delayed) IDOf(i uint32) queue.DelayedID {
+	return *cmp.Or(d.Home, &queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: i})
+}
+
 // DelayedPK returns the partition of one shard of a topic's delayed index.
 func DelayedPK(topic queue.TopicID, shard int) string {
 	return "d/" + string(topic) + "/" + strconv.Itoa(shard)

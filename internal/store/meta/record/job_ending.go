@@ -97,6 +97,9 @@ func EndJobs(sub *Subscription, guard meta.Key, now queue.Millis, ids *queue.IDs
 			index.JobIndexID, index.Round = PromotionIndexID(e.Topic, e.Entry), ""
 		case e.How == EndRetried:
 			index.JobIndexID, index.Destination = RedriveIndexID(sub, e.Segment), ""
+		case sub.Policy().MayReplay:
+			moved := sub.Started()
+			index.Replayed = slices.ContainsFunc(e.Jobs, func(job IndexedJob) bool { return job.Submitted < moved })
 		}
 		slices.SortFunc(e.Jobs, func(a, b IndexedJob) int { return cmp.Compare(a.Position, b.Position) })
 		for _, rec := range index.partition(e.Jobs) {

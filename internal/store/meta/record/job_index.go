@@ -72,6 +72,16 @@ type JobIndex struct {
 	Runs []JobRun
 	// Details describes the jobs of Runs, in the same order. It is empty if nothing is known about any of them.
 	Details []DetailsRun
+	// Submitted has the times of the jobs of Runs in the same way.
+	Submitted []TimeRun
+	// Replayed says that the record may have replaced one from before a seek, which may have had other jobs too.
+	Replayed bool
+}
+
+// TimeRun is the time of Count jobs.
+type TimeRun struct {
+	At    queue.Millis
+	Count uint32
 }
 
 // JobDetails is what a lookup still tells about a job when its message is gone.
@@ -220,6 +230,8 @@ type IndexedJob struct {
 	Ref      IndexedRef
 	Index    uint32
 	JobDetails
+	// Submitted is when the job's message was sent, or 0 if that is unknown.
+	Submitted queue.Millis
 }
 
 // partition gives the position with the most trailing zeros a record, which takes the jobs that have it among their Keys, as far
@@ -242,6 +254,9 @@ func (x *JobIndex) partition(jobs []IndexedJob) []*JobIndex {
 		if len(rec.Details) == 1 && rec.Details[0].JobDetails == (JobDetails{}) {
 			rec.Details = nil
 		}
+		if len(rec.Submitted) == 1 && rec.Submitted[0].At == 0 {
+			rec.Submitted = nil
+		}
 		if reach == 1 || rec.detailsBytes() <= maxDetailsBytes {
 			return slices.Concat(x.partition(jobs[:lo]), []*JobIndex{&rec}, x.partition(jobs[hi:]))
 		}
@@ -261,6 +276,11 @@ func (x *JobIndex) add(job IndexedJob) {
 		x.Details[n-1].Count++
 	} else {
 		x.Details = append(x.Details, DetailsRun{job.JobDetails, 1})
+	}
+	if n := len(x.Submitted); n > 0 && x.Submitted[n-1].At == job.Submitted {
+		x.Submitted[n-1].Count++
+	} else {
+		x.Submitted = append(x.Submitted, TimeRun{job.Submitted, 1})
 	}
 	run := JobRun{Position: job.Position, Count: 1}
 	if x.hasRefs() {
@@ -292,7 +312,7 @@ func (x *JobIndex) Find(position uint64) (_ IndexedJob, found bool) {
 			continue
 		}
 		inRun := uint32(position - run.Position)
-		job := IndexedJob{Position: position, JobDetails: x.detailsOf(before + inRun)}
+		job := IndexedJob{Position: position, JobDetails: x.detailsOf(before + inRun), Submitted: x.submittedOf(before + inRun)}
 		if x.hasRefs() {
 			job.Ref, job.Index = x.Refs[run.Ref], run.Index+inRun
 		}
@@ -310,6 +330,16 @@ func (x *JobIndex) detailsOf(nth uint32) JobDetails {
 		nth -= d.Count
 	}
 	return JobDetails{}
+}
+
+func (x *JobIndex) submittedOf(nth uint32) queue.Millis {
+	for _, t := range x.Submitted {
+		if nth < t.Count {
+			return t.At
+		}
+		nth -= t.Count
+	}
+	return 0
 }
 
 // LocateJobs returns the ops that add the offsets to the JobIndex records of a committed transaction, and delete its UnlocatedJobs. The puts
@@ -385,8 +415,10 @@ const (
 	// jobsDetailed means that DeadLetterTopic and Details follow the runs.
 	jobsDetailed
 	jobsDropped
-	// jobsRedriven means that Failed ends the record.
+	// jobsRedriven means that Failed follows, and jobsTimed that Submitted ends the record.
 	jobsRedriven
+	jobsTimed
+	jobsReplayed
 )
 
 var outcomeFlags = [...]uint64{
@@ -404,14 +436,20 @@ func (x *JobIndex) code(c *coder) {
 	if x.Failed != 0 {
 		flags |= jobsRedriven
 	}
-	c.flags(&flags, jobsRedriven<<1-1)
+	if len(x.Submitted) > 0 {
+		flags |= jobsTimed
+	}
+	if x.Replayed {
+		flags |= jobsReplayed
+	}
+	c.flags(&flags, jobsReplayed<<1-1)
 	if c.reading {
-		outcome := slices.Index(outcomeFlags[:], flags&^(jobsLocated|jobsDetailed|jobsRedriven))
+		outcome := slices.Index(outcomeFlags[:], flags&^(jobsLocated|jobsDetailed|jobsRedriven|jobsTimed|jobsReplayed))
 		if outcome < 0 {
 			c.fail(errOverflow)
 			return
 		}
-		x.Outcome, x.Located = JobOutcome(outcome), flags&jobsLocated != 0
+		x.Outcome, x.Located, x.Replayed = JobOutcome(outcome), flags&jobsLocated != 0, flags&jobsReplayed != 0
 	}
 	text(c, &x.Round)
 	text(c, &x.Destination)
@@ -446,6 +484,14 @@ func (x *JobIndex) code(c *coder) {
 	}
 	if flags&jobsRedriven != 0 {
 		number(c, &x.Failed)
+	}
+	if flags&jobsTimed != 0 {
+		previous := x.Written
+		list(c, &x.Submitted, 2, func(t *TimeRun) {
+			number(c, &t.Count)
+			distance(c, &t.At, previous)
+			previous = t.At
+		})
 	}
 	if c.reading && x.hasRefs() && slices.ContainsFunc(x.Runs, func(r JobRun) bool { return int(r.Ref) >= len(x.Refs) }) {
 		c.fail(errOverflow)

@@ -135,6 +135,9 @@ func (t *Topic) HoldsJobs() bool {
 	return attributes[attrQueuePart] == string(PartJobs) && attributes[attrQueueID] != "" && t.Depth == 0
 }
 
+// ContinuesJobs reports whether the sender of a job names its ID, because the topic retries the failures of another.
+func (t *Topic) ContinuesJobs() bool { return t.Config.Attributes[attrRetryOf] != "" && t.HoldsJobs() }
+
 // ServesLookups reports whether the topic's messages are results that lookups read, without a subscription.
 func (t *Topic) ServesLookups() bool { return t.JobQueueMark().Part == PartResults }
 

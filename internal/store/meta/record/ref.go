@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -76,6 +77,20 @@ func (r *Ref) VisibleAt() queue.Millis {
 		return r.Visible
 	}
 	return r.Created
+}
+
+// FirstDelayedID returns the ID that the first message had while it was delayed, if the ref has promoted jobs. Those of the others follow it.
+// Only a promotion or a move sets Visible, so a sender's header does not count.
+func (r *Ref) FirstDelayedID() (_ string, ok bool) {
+	if r.Visible == 0 {
+		return "", false
+	}
+	return batch.Headers(r.Headers).Get(queue.HeaderFirstJobID)
+}
+
+// SetFirstDelayedID sets the result of FirstDelayedID.
+func (r *Ref) SetFirstDelayedID(id string) {
+	r.Headers = batch.Headers(r.Headers).Merge(map[string]string{queue.HeaderFirstJobID: id})
 }
 
 // BytesOfLast returns the approximate size of the last n bodies.

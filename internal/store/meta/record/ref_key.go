@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // KeyHash identifies a message's key. Two keys with the same hash wait for each other, and both keep their order. The
@@ -54,6 +56,9 @@ func (r *Ref) Cut(first, count uint32) {
 	var keys []KeyHash
 	if r.HasKeyHashes() {
 		keys = r.KeyHashes[first : first+count]
+	}
+	if id, ok := r.FirstDelayedID(); ok && first > 0 {
+		r.SetFirstDelayedID(queue.NthID(id, int(first)))
 	}
 	r.First += first
 	r.Count = count

@@ -36,6 +36,12 @@ func (t Totals) Sum() uint64 { return t.Succeeded + t.DeadLettered + t.Cancelled
 // CountsJobs reports whether every write that acknowledges or dead-letters messages must include an AddJobs.
 func (s *Subscription) CountsJobs() bool { return s.Round.ID != "" }
 
+// CancelsByPurge reports whether the subscription's purged jobs count as cancelled, because their backfill was. After a seek
+// has skipped jobs, the two cannot be told apart.
+func (s *Subscription) CancelsByPurge(topic *Topic) bool {
+	return s.JobQueue && s.Round.Before == 0 && topic.Config.Attributes[BackfillCancelled] != ""
+}
+
 // AwaitsAnnouncement reports whether the subscription has a round whose end has not been announced.
 func (s *Subscription) AwaitsAnnouncement() bool { return s.CountsJobs() && s.Round.Announced == 0 }
 

@@ -422,6 +422,7 @@ class DeadLetterLocation(TypedDict):
 
 class PendingMessage(TypedDict):
     id: str
+    job_id: NotRequired[str]
     key: NotRequired[str]
     key_base64: NotRequired[str]
     state: str
@@ -655,7 +656,11 @@ class JobResult(TypedDict):
     reason: NotRequired[str]
     progress: NotRequired[Any]
     due_at: NotRequired[str]
-    job_id: NotRequired[str]
+    submitted_at: NotRequired[str]
+    started_at: NotRequired[str]
+    ended_at: NotRequired[str]
+    message_id: NotRequired[str]
+    dead_letter: NotRequired[DeadLetterLocation]
     result: NotRequired[Message]
     detail: NotRequired[str]
 

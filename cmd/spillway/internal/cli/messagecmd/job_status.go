@@ -75,7 +75,7 @@ func statusRows(id string, status *client.JobStatus) [][2]any {
 func statusAsJSON(status *client.JobStatus) wire.JobResult {
 	out := wire.JobResult{
 		State: status.State, Phase: status.Phase, Key: string(status.Key), Attempts: status.Attempts, Reason: status.Reason,
-		Progress: status.Progress, JobID: status.ID, Detail: status.Detail,
+		Progress: status.Progress, MessageID: status.ID, Detail: status.Detail,
 	}
 	if !utf8.Valid(status.Key) {
 		out.Key, out.KeyBase64 = "", base64.StdEncoding.EncodeToString(status.Key)
