@@ -72,14 +72,15 @@ func (j *queueJob) mayLeave(o observation, by instant) bool {
 }
 
 // hasCause reports whether the request that leads to an observed end had been sent. A dead letter needs none, because claims can be lost.
+// Nothing in this load removes a job.
 func (j *queueJob) hasCause(o observation) bool {
 	switch o.state {
 	case client.JobCancelled:
 		return j.cancelBegan.before(o.ended)
-	case client.JobSucceeded, client.JobFinished:
+	case client.JobSucceeded:
 		return slices.ContainsFunc(j.runs, func(r *run) bool { return r.acked.before(o.ended) })
 	}
-	return true
+	return o.state == client.JobDeadLettered
 }
 
 // verifyStatuses checks what the statuses say besides the state.

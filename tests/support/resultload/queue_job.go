@@ -115,9 +115,9 @@ type queueJob struct {
 
 // run is one call of a handler.
 type run struct {
-	// messageID changes with each retry of the job.
-	messageID string
-	attempt   uint32
+	// messageID changes with each retry of the job, and jobID must not.
+	messageID, jobID string
+	attempt          uint32
 	// claim is the request that has delivered the job, with checkpoint as its last progress.
 	claim      span
 	checkpoint string

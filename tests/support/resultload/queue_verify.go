@@ -20,6 +20,7 @@ var (
 	ErrCancel   = errors.New("the response to a cancel is wrong")
 	ErrStarted  = errors.New("a cancelled job has started")
 	ErrProgress = errors.New("a job's progress is not the last one that was reported")
+	ErrJobID    = errors.New("a job does not have the ID that its send returned")
 	ErrLimit    = errors.New("a key has exceeded its limit")
 )
 
@@ -110,7 +111,7 @@ func (j *queueJob) verify(s stored, report *QueueReport) []error {
 	state, err := j.outcome(s)
 	retries := len(s.deadLetters)
 	switch state {
-	case client.JobSucceeded, client.JobFinished:
+	case client.JobSucceeded:
 		report.Totals.Succeeded++
 	case client.JobCancelled:
 		report.Totals.Cancelled++
@@ -122,7 +123,7 @@ func (j *queueJob) verify(s stored, report *QueueReport) []error {
 	j.countEvents(state, report)
 	return []error{
 		cmp.Or(err, j.verifyRetries(retries), j.verifyStored(s)),
-		j.verifyCancels(), j.verifyNoLateStart(), j.verifyStates(state), j.verifyStatuses(), j.verifyFinalStatus(s), j.verifyProgress(),
+		j.verifyCancels(), j.verifyNoLateStart(), j.verifyStates(state), j.verifyStatuses(), j.verifyFinalStatus(s), j.verifyProgress(), j.verifyID(s),
 	}
 }
 
@@ -140,7 +141,7 @@ func (j *queueJob) outcome(s stored) (state string, _ error) {
 	case len(s.deadLetters) > 0: // a job without a result is never retried
 		return client.JobDeadLettered, nil
 	case plainAck:
-		return client.JobFinished, nil
+		return client.JobSucceeded, nil
 	}
 	return "", fmt.Errorf("%w: it has none", ErrWrongOutcome)
 }
@@ -180,6 +181,21 @@ func (j *queueJob) verifyStored(s stored) error {
 	}
 	if len(s.results) == 1 && j.runWith(s.results[0]) == nil {
 		return fmt.Errorf("%w: no worker has sent the result %q", ErrWrongOutcome, s.results[0].Body)
+	}
+	return nil
+}
+
+// verifyID checks the job's ID in its deliveries, its result and its dead letters.
+func (j *queueJob) verifyID(s stored) error {
+	for _, r := range j.runs {
+		if r.jobID != j.sentID {
+			return fmt.Errorf("%w: %s has the job ID %s", ErrJobID, r, r.jobID)
+		}
+	}
+	for _, m := range slices.Concat(s.results, s.deadLetters) {
+		if id := m.Headers()[queue.HeaderJobID]; id != j.sentID {
+			return fmt.Errorf("%w: its result or dead letter %s has the job ID %q", ErrJobID, m.ID, id)
+		}
 	}
 	return nil
 }

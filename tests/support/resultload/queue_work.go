@@ -1,12 +1,14 @@
 package resultload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // stepTime separates two reports of progress. It exceeds the time by which a test lets a write arrive late, which would replace a newer value.
@@ -60,6 +62,7 @@ func (l *QueueLoad) recordRun(m *client.Received, claimBegan instant) (handler, 
 	}
 	h := handler{message: m, index: index, run: &run{
 		messageID: m.ID.String(), attempt: m.Attempt, claim: span{claimBegan, l.now()}, checkpoint: string(m.LastProgress()), expires: m.ClaimExpires,
+		jobID: cmp.Or(m.Headers()[queue.HeaderJobID], m.ID.String()),
 	}}
 	l.update(index, func(j *queueJob) {
 		if len(j.runs) == 0 {

@@ -42,7 +42,7 @@ func TestEndedJobHasTheProgressOfItsAck(t *testing.T) {
 		f.want("its repeat", f.settle("/ack", ack), "[ok ok ok]")
 		f.Advance(11 * time.Minute)
 		f.want("a late ack", f.ackWithProgress(jobs[3], "4"), "[ok]")
-		f.want("jobs", []string{f.job(jobs[0]), f.job(jobs[1]), f.job(jobs[2]), f.job(jobs[3])}, `[succeeded 100 finished {"a":1} finished finished 4]`)
+		f.want("jobs", []string{f.job(jobs[0]), f.job(jobs[1]), f.job(jobs[2]), f.job(jobs[3])}, `[succeeded 100 succeeded {"a":1} succeeded succeeded 4]`)
 	})
 }
 
@@ -52,7 +52,7 @@ func TestAckOfAnEarlierAttemptStoresNoProgress(t *testing.T) {
 		first := f.claim(1)[0]
 		f.Advance(11 * time.Minute)
 		f.want("acks", [][]string{f.ackWithProgress(f.claim(1)[0], "2"), f.ackWithProgress(first, "1")}, "[[ok] [ok]]")
-		f.want("job", f.job(first), "finished 2")
+		f.want("job", f.job(first), "succeeded 2")
 	})
 }
 
@@ -63,7 +63,7 @@ func TestReportThatTheAckOvertakesChangesNothing(t *testing.T) {
 		ack := func(context.Context) { f.want("ack", f.ackWithProgress(job, "100"), "[ok]") }
 		plan := fault.NewPlan(fault.Options{Before: ack}, fault.Rule{Op: "put job progress", Nth: 1, Fault: fault.Delay})
 		f.want("report", f.on(testsys.WithFaults(plan)).report(job, "50"), "[ok]")
-		f.want("job", f.job(job), "finished 100")
+		f.want("job", f.job(job), "succeeded 100")
 	})
 }
 
@@ -96,7 +96,7 @@ func TestAckSucceedsIfItsProgressCannotBeStored(t *testing.T) {
 				f.send("a")
 				job := f.claim(1)[0]
 				f.want("ack", f.on(testsys.WithMeta(failingProgress{f.Records, fail})).ackWithProgress(job, "1"), "[ok]")
-				f.want("job", f.job(job), "finished")
+				f.want("job", f.job(job), "succeeded")
 			})
 		})
 	}
