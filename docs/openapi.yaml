@@ -606,12 +606,14 @@ paths:
   /v1/topics/{topic}/messages/{id}:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
-      - $ref: "#/components/parameters/MessageIdPath"
+      - $ref: "#/components/parameters/JobIdPath"
     get:
       operationId: getMessage
       tags: [read]
       summary: Read one message.
-      description: An upload above 1 MiB comes by reference.
+      description: |
+        An upload above 1 MiB comes by reference. If no message has the ID, a job queue takes it as a job's, and returns that job's current
+        message, which may be delayed. The dead-letter topic that the queue has created returns the job's dead letter.
       parameters:
         - $ref: "#/components/parameters/BodyBytes"
         - $ref: "#/components/parameters/Download"
@@ -2252,7 +2254,6 @@ components:
     GroupPath: { name: group, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
     SchedulePath: { name: schedule, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
     SegmentPath: { name: segment, in: path, required: true, schema: { $ref: "#/components/schemas/Id" } }
-    MessageIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/MessageId" } }
     DelayedIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/DelayedId" } }
     JobIdPath: { name: id, in: path, required: true, description: "The message ID or delayed ID that the job's send returned.", schema: { type: string, examples: [6e28wxk4rbtbah1z-0] } }
     RedriveIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/Id" } }
@@ -2308,7 +2309,7 @@ components:
       example: 4096
     DeadLetterExactReason: { name: reason, in: query, description: Only dead letters with this reason., schema: { type: string }, example: max_deliveries }
     DeadLetterPattern: { name: pattern, in: query, description: "The pattern of the reason, exactly as `by_pattern` reports it.", schema: { type: string, maxLength: 256 }, example: "Timeout: order *" }
-    DeadLetterSearch: { name: search, in: query, description: "A message's whole ID, source ID or SQS MessageId, or a part of its reason, its stack trace, its key or the first MiB of its body, ignoring case.", schema: { type: string, maxLength: 256 }, example: timeout }
+    DeadLetterSearch: { name: search, in: query, description: "A message's whole ID, source ID, job ID or SQS MessageId, or a part of its reason, its stack trace, its key or the first MiB of its body, ignoring case.", schema: { type: string, maxLength: 256 }, example: timeout }
     DeadLetterSubscription: { name: subscription, in: query, description: "The subscription of the dead-letter topic whose position is used, if the topic has several.", schema: { $ref: "#/components/schemas/Name" } }
     SourceTopic: { name: source_topic, in: query, description: Only dead letters that come from this topic., schema: { $ref: "#/components/schemas/Name" } }
     SourceSubscription: { name: source_subscription, in: query, description: Only dead letters that come from a subscription with this name., schema: { $ref: "#/components/schemas/Name" } }
@@ -2739,9 +2740,9 @@ components:
         key: { type: string }
         key_base64: { type: string }
         headers: { type: object, additionalProperties: true, description: "Conditions by header, as in a subscription's filter." }
-        ids: { type: array, minItems: 1, maxItems: 100, items: { $ref: "#/components/schemas/MessageId" }, description: IDs of messages in the dead-letter topic. }
+        ids: { type: array, minItems: 1, maxItems: 100, items: { type: string }, description: "IDs of messages in the dead-letter topic, or of failed jobs if a job queue has created that topic." }
         pattern: { type: string, maxLength: 256, description: "The pattern of the reason, exactly as `by_pattern` reports it." }
-        search: { type: string, maxLength: 256, description: "A message's whole ID, source ID or SQS MessageId, or a part of its reason, its stack trace, its key or the first MiB of its body, ignoring case." }
+        search: { type: string, maxLength: 256, description: "A message's whole ID, source ID, job ID or SQS MessageId, or a part of its reason, its stack trace, its key or the first MiB of its body, ignoring case." }
     Redrive:
       type: object
       examples:
@@ -4516,7 +4517,7 @@ components:
             can be claimed at once. `skip` finishes messages as if they had been acknowledged. `dead_letter` moves them to
             the dead-letter topic; it fails with `invalid_argument` if the subscription has none, and with `conflict` if
             that topic accepts no messages.
-        ids: { type: array, maxItems: 1000, items: { $ref: "#/components/schemas/MessageId" } }
+        ids: { type: array, maxItems: 1000, items: { type: string }, description: "IDs of messages, or in a job queue also of jobs." }
         all: { type: boolean, description: Select every message to which the action applies. }
         cursor: { type: string, description: The `next_cursor` of the previous response to a request with `all`. }
         state: { type: string, enum: [in_flight, waiting], description: Only messages in this state. }
@@ -4535,7 +4536,7 @@ components:
       type: object
       required: [id, reason]
       properties:
-        id: { $ref: "#/components/schemas/MessageId" }
+        id: { type: string, description: The ID as the request has it. }
         reason: { type: string }
     DeadLetterList:
       type: object

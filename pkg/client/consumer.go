@@ -244,8 +244,9 @@ func (c *Consumer) logRequestError(err error) {
 	}
 	// A handler that returns DeadLetter knows the outcome already.
 	if failure, ok := errors.AsType[*MessageError](err); ok && failure.DeadLettered && !hasType[*DeadLetterError](err) {
+		noun, id := failure.logName()
 		c.client.logger.Warn("spillway: a message failed its last attempt and is dead-lettered; set OnError for details",
-			"topic", c.topic, "subscription", c.subscription, "message", failure.ID.String(), "type", failureKind(failure.Err))
+			"topic", c.topic, "subscription", c.subscription, noun, id, "type", failureKind(failure.Err))
 	}
 }
 
@@ -417,18 +418,28 @@ func (e *PanicError) Error() string { return fmt.Sprintf("handler panicked: %v",
 
 // MessageError is an error about one message of a Consumer.
 type MessageError struct {
-	ID  MessageID
-	Err error
+	ID MessageID
+	// JobID is the Received.JobID of a job in a job queue, and otherwise empty.
+	JobID string
+	Err   error
 	// DeadLettered reports that the failure moves the message to the dead-letter topic, as Received.DeadLetters does.
 	DeadLettered bool
 }
 
 // Error implements error.
 func (e *MessageError) Error() string {
+	noun, id := e.logName()
 	if e.DeadLettered && !hasType[*DeadLetterError](e.Err) { // the text of that error already says so
-		return fmt.Sprintf("message %s is dead-lettered after its last attempt: %v", e.ID, e.Err)
+		return fmt.Sprintf("%s %s is dead-lettered after its last attempt: %v", noun, id, e.Err)
 	}
-	return fmt.Sprintf("message %s: %v", e.ID, e.Err)
+	return fmt.Sprintf("%s %s: %v", noun, id, e.Err)
+}
+
+func (e *MessageError) logName() (noun, id string) {
+	if e.JobID != "" {
+		return "job", e.JobID
+	}
+	return "message", e.ID.String()
 }
 
 // Unwrap returns the cause.

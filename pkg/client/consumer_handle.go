@@ -43,7 +43,7 @@ func (r *consumerRun) work(s *slot) {
 		}
 		if ctx == nil {
 			r.explainLoss(d)
-			r.options.OnError(&MessageError{ID: d.message.ID, Err: ErrClaimLost, DeadLettered: d.message.LastAttempt})
+			r.options.OnError(d.message.failure(ErrClaimLost, d.message.LastAttempt))
 			r.releaseFollowers(s, reasonKeyFailed)
 			r.vacate(s, false)
 			continue
@@ -166,7 +166,7 @@ func (r *consumerRun) release(d *delivery, o ReleaseOptions) {
 
 // reportFailure passes the failure of a message to OnError and OnResult.
 func (r *consumerRun) reportFailure(d *delivery, err error) {
-	r.options.OnError(&MessageError{ID: d.message.ID, Err: err, DeadLettered: d.message.DeadLetters(err)})
+	r.options.OnError(d.message.failure(err, d.message.DeadLetters(err)))
 	r.options.OnResult(d.message, err)
 }
 
@@ -310,7 +310,7 @@ func (r *consumerRun) skipExpired(d *delivery) bool {
 	if d.expires.IsZero() || time.Now().Before(d.expires) {
 		return false
 	}
-	r.options.OnError(&MessageError{ID: d.message.ID, Err: ErrExpired})
+	r.options.OnError(d.message.failure(ErrExpired, false))
 	r.release(d, ReleaseOptions{HasDelay: true, Uncounted: true})
 	return true
 }

@@ -118,8 +118,9 @@ func (i *isolation) supervise() {
 	g.notify()
 	defer g.notify()
 	defer g.current.Store(nil)
-	r.client.onWarning(fmt.Sprintf("message %s of %s/%s will run alone, because this is its last attempt and its previous claim expired",
-		i.delivery.message.ID, r.topic, r.subscription))
+	noun, id := i.delivery.message.logName()
+	r.client.onWarning(fmt.Sprintf("%s %s of %s/%s will run alone, because this is its last attempt and its previous claim expired",
+		noun, id, r.topic, r.subscription))
 	limit := time.AfterFunc(maxSharedIsolation, func() {
 		i.local.Store(true)
 		g.notify()

@@ -80,11 +80,15 @@ func (l *leases) hasFinishedWork() bool {
 	return slices.ContainsFunc(l.held, func(d *delivery) bool { return d.succeeded && !d.finished })
 }
 
-// park holds a message until the run ends. It keeps only the id and the receipt, to free the body.
+// park holds a message until the run ends. It keeps only the IDs and the receipt, to free the body.
 func (l *leases) park(d *delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	d.message = &Received{ID: d.message.ID, Receipt: d.message.Receipt}
+	parked := &Received{ID: d.message.ID, Receipt: d.message.Receipt, features: d.message.features}
+	if id, ok := d.message.Header(queue.HeaderJobID); ok {
+		parked.headers = parked.headers.Merge(map[string]string{queue.HeaderJobID: id})
+	}
+	d.message = parked
 	if !d.finished {
 		d.parked = true
 		l.parked++
@@ -371,7 +375,7 @@ func (l *leases) extend(ctx context.Context, due []*delivery) {
 		case claimLost(result):
 			l.lose(d) // the loss is reported by the message's worker
 		default:
-			err = &MessageError{ID: d.message.ID, Err: result}
+			err = d.message.failure(result, false)
 		}
 	}
 	l.mu.Unlock()

@@ -78,6 +78,7 @@ func (r *consumerRun) explainLoss(d *delivery) {
 	case expired:
 		cause = "it was not extended in time, because the process was suspended or overloaded, or a response was slow; raise the timeout"
 	}
-	r.client.onWarning(fmt.Sprintf("the claim on message %s of %s/%s was lost although no request failed (visibility_timeout is %v): %s",
-		d.message.ID, r.topic, r.subscription, r.leases.visibility, cause))
+	noun, id := d.message.logName()
+	r.client.onWarning(fmt.Sprintf("the claim on %s %s of %s/%s was lost although no request failed (visibility_timeout is %v): %s",
+		noun, id, r.topic, r.subscription, r.leases.visibility, cause))
 }

@@ -123,7 +123,7 @@ func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOption
 				return r.client.Release(ctx, r.topic, r.subscription, receipts, o)
 			}, func(d *delivery, err error) {
 				if o.DeadLetter && isRejection(err) {
-					r.options.OnError(&MessageError{ID: d.message.ID, Err: fmt.Errorf("%w: %w", errDeadLetterRejected, err)})
+					r.options.OnError(d.message.failure(fmt.Errorf("%w: %w", errDeadLetterRejected, err), false))
 					retry := r.retryOfDeadLetter(d, o)
 					mu.Lock()
 					defer mu.Unlock()
@@ -131,7 +131,7 @@ func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOption
 					return
 				}
 				if err != nil && !refusedAsCancelled(err) {
-					r.options.OnError(&MessageError{ID: d.message.ID, Err: err})
+					r.options.OnError(d.message.failure(err, false))
 				}
 				r.leases.settle(d, !o.HasDelay || o.Delay == 0)
 			})

@@ -24,7 +24,7 @@ type (
 // longer kept.
 var ErrJobUnknown = errors.New("the outcome of the job is unknown")
 
-// JobFailedError is the error of Job.Result for a job that has become a dead letter. See Job.Retry.
+// JobFailedError is the error of Job.Result for a job that has become a dead letter. See Job.DeadLetter and Job.Retry.
 type JobFailedError struct {
 	ID string
 	// Reason is why the last attempt failed. It may quote the job's body.
@@ -38,6 +38,21 @@ func (e *JobFailedError) Error() string {
 		return "job " + e.ID + " has failed"
 	}
 	return "job " + e.ID + " has failed: " + e.Reason
+}
+
+// JobRemovedError is the error of Job.Result for a job that has left its queue without an outcome.
+type JobRemovedError struct {
+	ID string
+	// Reason is RemovedPurged, RemovedSkipped or RemovedExpired, or empty if that is unknown.
+	Reason string
+}
+
+// Error implements error.
+func (e *JobRemovedError) Error() string {
+	if e.Reason == "" {
+		return "job " + e.ID + " was removed"
+	}
+	return "job " + e.ID + " was removed: " + e.Reason
 }
 
 // Job is a job of a JobQueue, as its sender sees it. Unlike a JobReference, it has nothing to do with a claim.
@@ -63,22 +78,42 @@ func (j *Job) Status(ctx context.Context) (*JobStatus, error) {
 // Result waits until the job has ended, and returns its result, or nil if the job has succeeded without one. A large body is delivered by
 // reference, so read it with Bytes, Open or Save. Result needs the right to read the queue's result topic.
 //
-// The error is a *JobFailedError, ErrJobCancelled or ErrJobUnknown if the job has not succeeded. It wraps the error of ctx if that ends
-// first. Once the server has responded, Result waits through outages.
+// The error is a *JobFailedError, ErrJobCancelled or a *JobRemovedError if the job has not succeeded, and ErrJobUnknown if its outcome or
+// its result is no longer kept. It wraps the error of ctx if that ends first. Once the server has responded, Result waits through outages.
 func (j *Job) Result(ctx context.Context) (*Received, error) {
 	q := j.queue
 	status, err := q.client.WaitForResult(ctx, q.name, q.layout.Subscription, j.ID, ResultOptions{ResultTopic: q.layout.ResultTopic})
 	switch {
 	case err != nil:
 		return nil, markUnknownJob(err)
-	case status.State == JobSucceeded || status.State == JobFinished && status.Detail == "":
+	case status.State == JobSucceeded && status.Detail == "":
 		return status.Result, nil
 	case status.State == JobDeadLettered:
 		return nil, &JobFailedError{ID: j.ID, Reason: status.Reason, Attempts: status.Attempts}
 	case status.State == JobCancelled:
 		return nil, jobCancelled(opGetResult)
+	case status.State == JobRemoved:
+		return nil, &JobRemovedError{ID: j.ID, Reason: status.Reason}
 	}
 	return nil, fmt.Errorf("job %s: %w: %s", j.ID, ErrJobUnknown, status.Detail)
+}
+
+// DeadLetter returns the dead letter of a failed job. It has the job's key, headers and body, and the stack trace in the header
+// queue.HeaderDeadStackTrace. It needs the right to read the queue's dead-letter topic. The error is ErrMessageNotFound if the job has
+// not failed, if its dead letter is gone, or if the caller may not see that topic.
+func (j *Job) DeadLetter(ctx context.Context) (*Received, error) {
+	status, err := j.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	at := status.DeadLetter
+	if at == nil {
+		return nil, &clientError{&queue.Error{
+			Op: "get dead letter", Subject: j.ID, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound,
+			Message: "the job has no dead letter that you may see; its state is " + status.State,
+		}}
+	}
+	return j.queue.client.GetJobMessage(ctx, at.Topic, at.ID)
 }
 
 // Cancel cancels the job wherever it is, and tells its handler if that is running. It needs the right to produce. If the job has already

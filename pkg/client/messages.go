@@ -135,7 +135,13 @@ func (c *Client) messagePage(ctx context.Context, topic string, r *request, limi
 
 // GetMessage returns one message. The error is ErrMessageNotFound if it does not exist or has expired.
 func (c *Client) GetMessage(ctx context.Context, topic string, id MessageID) (*Received, error) {
-	return c.oneMessage(ctx, topic, &request{op: "get message", method: http.MethodGet, path: topicPath(topic, "messages", id.String())})
+	return c.GetJobMessage(ctx, topic, id.String())
+}
+
+// GetJobMessage is GetMessage for an ID as text, which may also be a Job.ID. In a job queue, it then returns the job's message, even after a
+// delay or a retry. In the queue's dead-letter topic, it returns the job's dead letter.
+func (c *Client) GetJobMessage(ctx context.Context, topic, id string) (*Received, error) {
+	return c.oneMessage(ctx, topic, &request{op: "get message", method: http.MethodGet, path: topicPath(topic, "messages", id)})
 }
 
 // PreviewMessage is like GetMessage, but returns the body inline and truncated to bodyBytes, 0 to wire.MaxBodyBytes.

@@ -79,6 +79,30 @@ type Received struct {
 // KeyText returns the key as it was submitted, or "" if the message has none. A key that is not UTF-8 keeps its bytes.
 func (m *Received) KeyText() string { return string(m.Key) }
 
+// JobID returns the ID that the job's submit returned. Unlike ID, it stays the same after a delay or a retry, and the job's result and
+// dead letter have it too. It is the header queue.HeaderJobID, or else the message's own ID. Outside a job queue, a sender can set that header.
+func (m *Received) JobID() string {
+	if id, _ := m.Header(queue.HeaderJobID); id != "" {
+		return id
+	}
+	if m.DelayedID != "" {
+		return m.DelayedID
+	}
+	return m.ID.String()
+}
+
+// logName returns the noun and the ID by which logs name the message.
+func (m *Received) logName() (noun, id string) { return m.failure(nil, false).logName() }
+
+// failure returns an error about the message.
+func (m *Received) failure(err error, deadLettered bool) *MessageError {
+	failure := &MessageError{ID: m.ID, Err: err, DeadLettered: deadLettered}
+	if m.InJobQueue() {
+		failure.JobID = m.JobID()
+	}
+	return failure
+}
+
 // Header returns the value of one header, and whether the message has it.
 func (m *Received) Header(name string) (value string, ok bool) {
 	if m.Named && name == queue.HeaderName {

@@ -20,7 +20,15 @@ const (
 	JobSucceeded    = wire.JobSucceeded
 	JobDeadLettered = wire.JobDeadLettered
 	JobCancelled    = wire.JobCancelled
+	JobRemoved      = wire.JobRemoved
 	JobFinished     = wire.JobFinished
+)
+
+// The values of JobStatus.Reason for JobRemoved.
+const (
+	RemovedPurged  = wire.RemovedPurged
+	RemovedSkipped = wire.RemovedSkipped
+	RemovedExpired = wire.RemovedExpired
 )
 
 // The values of JobStatus.Phase.
@@ -31,27 +39,37 @@ const (
 	PhaseRetrying = wire.PhaseRetrying
 )
 
+// DeadLetterLocation names a dead letter by its topic and its ID there.
+type DeadLetterLocation = wire.DeadLetterLocation
+
 // JobStatus is the outcome of a job, as far as it is known.
 type JobStatus struct {
-	// State is JobPending, JobSucceeded, JobDeadLettered, JobCancelled, or JobFinished if the job has ended and no result can be found.
+	// State is JobPending, JobSucceeded, JobDeadLettered, JobCancelled or JobRemoved. Outside a job queue, a job that has ended is
+	// JobFinished if no result can be found.
 	State string
 	// Phase is set for JobPending: PhaseDelayed, PhaseQueued, PhaseRunning or PhaseRetrying.
 	Phase string
-	// ID is the job's current ID in its topic. It is empty until a delayed job is due, and a redrive changes it.
-	ID string
+	// MessageID is the ID of the job's current message. It is empty until a delayed job is due, and a retry changes it.
+	MessageID string
 	// Key is nil if the job has none.
 	Key []byte
 	// Attempts counts the deliveries since the job's send or latest redrive, including one that is running.
 	Attempts uint32
-	// Reason is why the job was dead-lettered, or why the last attempt of a pending job failed.
+	// Reason is why the job was dead-lettered, or why the last attempt of a pending job failed. For JobRemoved, it is RemovedPurged,
+	// RemovedSkipped or RemovedExpired, if that is known.
 	Reason string
 	// Progress is the last value that a handler has reported, or nil.
 	Progress json.RawMessage
 	// Due is when a job that is delayed or retrying can be claimed, and otherwise zero.
 	Due time.Time
-	// Result is set for JobSucceeded, except by Job.Status. Its body may be delivered by reference, so read it with Bytes, Open or Save.
+	// Submitted is when the job was sent, Started when its running attempt began, and Ended when it ended. Each is zero if it is unknown.
+	Submitted, Started, Ended time.Time
+	// DeadLetter is set for a failed job of a job queue, if the caller may see the dead-letter topic. See Job.DeadLetter.
+	DeadLetter *DeadLetterLocation
+	// Result is set for JobSucceeded if the job has one that is still kept, except by Job.Status. Its body may be delivered by
+	// reference, so read it with Bytes, Open or Save.
 	Result *Received
-	// Detail says why a finished job has no result. Its wording may change.
+	// Detail says why a job that has ended has no result. It is empty for a job that has succeeded without one. Its wording may change.
 	Detail string
 }
 
@@ -148,15 +166,11 @@ func (c *Client) resultTopicOf(ctx context.Context, topic, subscription string, 
 // statusWithResult converts a lookup. The status shares no memory with it that a caller could change.
 func (c *Client) statusWithResult(resultTopic string, response *wire.JobResult) (*JobStatus, error) {
 	status, err := jobStatusOf(opGetResult, response)
-	switch {
-	case err != nil:
+	if err == nil && response.Result != nil {
+		status.Result, err = receivedOfJSON(c, resultTopic, opGetResult, response.Result)
+	}
+	if err != nil {
 		return nil, err
-	case response.State == JobSucceeded && response.Result == nil:
-		return nil, malformed(opGetResult, errors.New("a success without a result"))
-	case response.Result != nil:
-		if status.Result, err = receivedOfJSON(c, resultTopic, opGetResult, response.Result); err != nil {
-			return nil, err
-		}
 	}
 	return status, nil
 }
@@ -170,8 +184,13 @@ func jobStatusOf(op string, in *wire.JobResult) (*JobStatus, error) {
 	case in.State == "":
 		return nil, malformed(op, errors.New("no state"))
 	}
-	return &JobStatus{
-		State: in.State, Phase: in.Phase, ID: in.MessageID, Key: key, Attempts: in.Attempts, Reason: in.Reason, Progress: slices.Clone(in.Progress),
+	status := &JobStatus{
+		State: in.State, Phase: in.Phase, MessageID: in.MessageID, Key: key, Attempts: in.Attempts, Reason: in.Reason, Progress: slices.Clone(in.Progress),
 		Due: in.DueAt.Millis().Time(), Detail: in.Detail,
-	}, nil
+		Submitted: in.SubmittedAt.Millis().Time(), Started: in.StartedAt.Millis().Time(), Ended: in.EndedAt.Millis().Time(),
+	}
+	if in.DeadLetter != nil {
+		status.DeadLetter = new(*in.DeadLetter)
+	}
+	return status, nil
 }

@@ -207,14 +207,15 @@ func (t *target) reportResult(m *Received, err error) {
 	switch folder, isFolder := errors.AsType[*TempFolderError](err); {
 	case err == nil || IsPostponed(err):
 	case t.options.OnError != nil:
-		t.options.OnError(&MessageError{ID: m.ID, Err: err, DeadLettered: m.DeadLetters(err)})
+		t.options.OnError(m.failure(err, m.DeadLetters(err)))
 	case isFolder:
 		t.reportError(m, folder)
 	case errors.Is(err, errStillRunning), isUnstoredResult(&MessageError{Err: err}):
 		t.reportError(m, err)
 	default:
+		noun, id := m.logName()
 		t.client.logger.Warn("spillway: handler failed; set OnError for details",
-			"topic", m.Topic, "subscription", m.Subscription, "message", m.ID.String(), "attempt", m.Attempt, "type", failureKind(err),
+			"topic", m.Topic, "subscription", m.Subscription, noun, id, "attempt", m.Attempt, "type", failureKind(err),
 			"dead_lettered", m.DeadLetters(err))
 	}
 }
@@ -222,7 +223,7 @@ func (t *target) reportResult(m *Received, err error) {
 // reportError reports an error about a message, unless it is nil.
 func (t *target) reportError(m *Received, err error) {
 	if err != nil {
-		t.report(&MessageError{ID: m.ID, Err: err}, "topic", m.Topic, "subscription", m.Subscription)
+		t.report(m.failure(err, false), "topic", m.Topic, "subscription", m.Subscription)
 	}
 }
 

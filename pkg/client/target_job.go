@@ -63,7 +63,8 @@ func (t *target) start(ctx context.Context, m eventMessage) (*runningJob, error)
 	}
 	started, err := t.client.startJob(ctx, m.reference(), m.jobTimeout, m.needsReference)
 	if claimLost(err) {
-		t.client.logger.Info("spillway: ignored a duplicate or late event", "topic", m.Topic, "subscription", m.Subscription, "message", m.ID.String())
+		noun, id := m.logName()
+		t.client.logger.Info("spillway: ignored a duplicate or late event", "topic", m.Topic, "subscription", m.Subscription, noun, id)
 		return nil, nil //nolint:nilnil // there is no job to run
 	}
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 // read one after another, so this bounds the duration of a request.
 const serialReadCost = 16
 
-// DeadLetterHasText reports whether text is a dead letter's ID, source ID or SQS MessageId, or occurs in its reason, its
-// stack trace, its key or the first wire.MaxBodyBytes of its body, ignoring case. msg is a run of one message. Listings
+// DeadLetterHasText reports whether text is a dead letter's ID, source ID, job ID or SQS MessageId, or occurs in its reason,
+// its stack trace, its key or the first wire.MaxBodyBytes of its body, ignoring case. msg is a run of one message. Listings
 // and redrives both use it, so they select the same messages.
 //
 // IDs must match whole: they are random, so a short text would otherwise select unrelated messages.
@@ -27,10 +27,11 @@ func (s *Service) DeadLetterHasText(ctx context.Context, msg logview.Run, key []
 	reason, _ := labels.Get(queue.HeaderDeadReason)
 	trace, _ := labels.Get(queue.HeaderDeadStackTrace)
 	sourceID, _ := labels.Get(queue.HeaderDeadSourceID)
+	jobID, _ := labels.Get(queue.HeaderJobID)
 	id := queue.MessageID{Segment: msg.Segment, Offset: msg.Lo}
 	lower := bytes.ToLower([]byte(text))
 	contains := func(data []byte) bool { return bytes.Contains(bytes.ToLower(data), lower) }
-	if text == id.String() || text == sourceID || contains([]byte(reason)) || contains([]byte(trace)) || contains(key) {
+	if text == id.String() || text == sourceID || text == jobID || contains([]byte(reason)) || contains([]byte(trace)) || contains(key) {
 		return true, nil
 	}
 	// The body is dropped at once, whereas reserved memory would be held until the response has been sent.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
 	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -17,17 +18,22 @@ import (
 // or skipped, so the sum of those counts is the redrive's position in its list.
 
 // sortIDs validates the IDs of a filter, and returns them without duplicates in the order in which a whole pass would
-// move them. That keeps the order within each key.
-func sortIDs(ctx context.Context, m *catalog.Map, texts []string) ([]string, error) {
+// move them. That keeps the order within each key. The ID of a failed job stands for that of its dead letter.
+func (s *Service) sortIDs(ctx context.Context, m *catalog.Map, texts []string) ([]string, error) {
 	// An empty list is rejected because a client whose selection is empty does not mean to move everything.
 	if len(texts) == 0 || len(texts) > wire.MaxRedriveIDs {
 		return nil, queue.Invalid("filter.ids", wire.MaxRedriveIDs, "must have 1 to %d IDs, or be absent", wire.MaxRedriveIDs)
 	}
 	ids, segments := make([]queue.MessageID, len(texts)), make([]queue.SegmentID, len(texts))
 	for i, text := range texts {
-		id, err := queue.ParseMessageID(text)
+		id, err := jobqueue.DeadLetterOf(ctx, s.Lookup, m, text)
 		if err != nil {
-			return nil, queue.Invalid(fmt.Sprintf("filter.ids[%d]", i), nil, "is not the ID of a message")
+			return nil, err
+		}
+		if id.Segment == "" {
+			if id, err = queue.ParseMessageID(text); err != nil {
+				return nil, queue.Invalid(fmt.Sprintf("filter.ids[%d]", i), nil, "is not the ID of a message, or of a job that has its dead letter here")
+			}
 		}
 		ids[i], segments[i] = id, id.Segment
 	}

@@ -187,7 +187,7 @@ func (s *Service) newRecord(ctx context.Context, topic string, cfg record.Redriv
 		return nil, nil, err
 	}
 	if cfg.Filter.IDs != nil {
-		if cfg.Filter.IDs, err = sortIDs(ctx, m, cfg.Filter.IDs); err != nil {
+		if cfg.Filter.IDs, err = s.sortIDs(ctx, m, cfg.Filter.IDs); err != nil {
 			return nil, nil, err
 		}
 	}

@@ -20,8 +20,8 @@ func (c *requestContext) wantsDownload() (bool, error) {
 	return download, err
 }
 
-func (s *server) downloadMessage(c *requestContext) error {
-	found, err := s.sys.LogRead.MessagePrefix(c.readContext(), c.topic, c.message, new(0))
+func (s *server) downloadMessage(c *requestContext, id queue.MessageID) error {
+	found, err := s.sys.LogRead.MessagePrefix(c.readContext(), c.topic, id, new(0))
 	if err != nil {
 		return err
 	}

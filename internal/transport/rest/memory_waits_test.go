@@ -148,8 +148,8 @@ func TestRefusedWaitsStillGetWhatIsReady(t *testing.T) {
 			}
 		}
 		want("POST", videoWorkers+"/claims", `{"wait":20,"ack":["`+a.job.Receipt+`"]}`, `"acked":[{"ok":true}],"more":true`)
-		want("GET", videosTopic+"/jobs/"+a.job.ID+"?wait=20", "", `"state":"finished"`)
-		want("GET", videosTopic+"/jobs/wait?wait=20&ids="+a.job.ID, "", `"state":"finished"`)
+		want("GET", videosTopic+"/jobs/"+a.job.ID+"?wait=20", "", `"state":"succeeded"`)
+		want("GET", videosTopic+"/jobs/wait?wait=20&ids="+a.job.ID, "", `"state":"succeeded"`)
 		want("POST", videosTopic+"/messages", `{"messages":[{"body":"next"}]}`, `"id"`)
 		want("POST", videoWorkers+"/claims", `{"wait":20}`, `"body":"next"`)
 		want("GET", videosTopic+"/segments/"+string(a.Topic("videos").Open[0].ID)+"/records?offset=1&wait=20", "", `"body":"next"`)

@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/core/presence"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func (s *server) listPending(c *requestContext) error {
@@ -37,15 +36,10 @@ func (s *server) changePending(c *requestContext, in *wire.PendingRequest) error
 		return err
 	}
 	req := backlog.PendingChange{
-		Topic: c.topic, Subscription: c.subscription, Action: backlog.PendingAction(in.Action), IDs: make([]queue.MessageID, len(in.IDs)),
+		Topic: c.topic, Subscription: c.subscription, Action: backlog.PendingAction(in.Action),
 		All: in.All, Cursor: cursor, State: backlog.PendingState(in.State), Reason: in.Reason, DryRun: in.DryRun,
 	}
-	for i, id := range in.IDs {
-		if req.IDs[i], err = queue.ParseMessageID(id); err != nil {
-			return queue.Invalid("ids", nil, "item %d is not a message ID", i)
-		}
-	}
-	res, err := s.sys.Backlog.ChangePending(c.Context(), req)
+	res, unchanged, err := s.sys.JobQueues.ChangePending(c.Context(), req, in.IDs)
 	AddAuditDetails(c.w, "action", in.Action, "messages", res.Changed) // a request that fails halfway may have changed some
 	if len(in.IDs) > 0 {
 		AddAuditDetails(c.w, "ids", audit.Text(strings.Join(in.IDs, ",")))
@@ -53,11 +47,7 @@ func (s *server) changePending(c *requestContext, in *wire.PendingRequest) error
 	if err != nil {
 		return err
 	}
-	out := wire.PendingResult{Changed: res.Changed, NextCursor: encodeCursor(res.Next)}
-	for _, u := range res.Unchanged {
-		out.Unchanged = append(out.Unchanged, wire.UnchangedMessage{ID: u.ID.String(), Reason: u.Reason})
-	}
-	return s.writeJSON(c.w, http.StatusOK, out)
+	return s.writeJSON(c.w, http.StatusOK, wire.PendingResult{Changed: res.Changed, Unchanged: unchanged, NextCursor: encodeCursor(res.Next)})
 }
 
 // pendingMessageOf converts an unfinished message. The key, the reason and the progress are included only with withContent.

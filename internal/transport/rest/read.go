@@ -185,13 +185,21 @@ func searchOf(c *requestContext) (_ *logread.Search, err error) {
 }
 
 func (s *server) getMessage(c *requestContext) error {
+	stored := func(id queue.MessageID) error { return s.getStored(c, id) }
+	return s.sys.JobQueues.WithMessage(c.Context(), c.topic, c.PathValue("id"), stored, func(id queue.DelayedID) error {
+		c.delayed = id
+		return s.getDelayed(c)
+	})
+}
+
+func (s *server) getStored(c *requestContext, id queue.MessageID) error {
 	switch download, err := c.wantsDownload(); {
 	case err != nil:
 		return err
 	case download:
-		return s.downloadMessage(c)
+		return s.downloadMessage(c, id)
 	}
-	found, err := s.sys.LogRead.MessagePrefix(c.readContext(), c.topic, c.message, c.bodyBytes)
+	found, err := s.sys.LogRead.MessagePrefix(c.readContext(), c.topic, id, c.bodyBytes)
 	if err != nil {
 		return err
 	}

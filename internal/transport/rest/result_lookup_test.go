@@ -35,14 +35,14 @@ func TestGetResult(t *testing.T) {
 	}
 
 	stored := get[wire.MessageList](t, a, "/v1/topics/done/messages").Messages[0]
-	wantEqual(t, "a result", lookUp(0, "&wait=20"), wire.JobResult{State: wire.JobSucceeded, JobID: a.messageID(0), Attempts: 1, Result: &stored})
+	wantEqual(t, "a result", lookUp(0, "&wait=20"), wire.JobResult{State: wire.JobSucceeded, MessageID: a.messageID(0), Attempts: 1, Result: &stored})
 	prefix := lookUp(0, "&body_bytes=2").Result
 	wantEqual(t, "the beginning of a result", []any{*prefix.Body, prefix.Truncated}, []any{"42", true})
 	if plain := lookUp(1, ""); plain.State != wire.JobFinished || plain.Detail == "" || plain.Result != nil {
 		t.Errorf("after a plain ack: %+v", plain)
 	}
-	wantEqual(t, "a dead letter", lookUp(2, ""), wire.JobResult{State: wire.JobDeadLettered, JobID: a.messageID(2), Attempts: 1, Reason: "max_deliveries"})
-	wantEqual(t, "a waiting job", lookUp(3, ""), wire.JobResult{State: wire.JobPending, Phase: wire.PhaseQueued, JobID: a.messageID(3)})
+	wantEqual(t, "a dead letter", lookUp(2, ""), wire.JobResult{State: wire.JobDeadLettered, MessageID: a.messageID(2), Attempts: 1, Reason: "max_deliveries"})
+	wantEqual(t, "a waiting job", lookUp(3, ""), wire.JobResult{State: wire.JobPending, Phase: wire.PhaseQueued, MessageID: a.messageID(3)})
 
 	ids := []string{a.messageID(3), a.messageID(2), "job-7", a.messageID(0)}
 	ended := get[wire.JobWait](t, a, "/v1/topics/done/results/wait?topic=orders&subscription=worker&wait=20&ids="+strings.Join(ids, ",")).Jobs
@@ -139,7 +139,7 @@ func TestRightsOfJobLookupsAndRetries(t *testing.T) {
 		a.ok(t, &out, "GET", target, "", "Authorization", "Bearer "+token)
 		return out
 	}
-	want := wire.JobResult{State: wire.JobDeadLettered, JobID: id, Attempts: 1}
+	want := wire.JobResult{State: wire.JobDeadLettered, MessageID: id, Attempts: 1}
 	wantEqual(t, "a sender's lookup", lookUp("sender", result), want)
 	want.Key, want.Reason = "customer-7", "bad codec"
 	wantEqual(t, "a producer's lookup", lookUp("producer", result), want)

@@ -174,7 +174,6 @@ func endpoints() map[string]endpoint {
 const (
 	pathTopic   = "/v1/topics/{topic}"
 	pathTrigger = pathTopic + "/subscriptions/{subscription}/trigger"
-	pathMessage = pathTopic + "/messages/{id}"
 	pathDelayed = pathTopic + "/delayed/{id}"
 	pathObjects = "/v1/objects/"
 	pathHealth  = "/healthz"
@@ -190,7 +189,6 @@ type requestContext struct {
 	topic, subscription string
 	group, link         string
 	segment             queue.SegmentID
-	message             queue.MessageID
 	delayed             queue.DelayedID
 
 	query  query
@@ -294,10 +292,7 @@ func (c *requestContext) parsePath() (err error) {
 	if c.segment != "" && !queue.ValidID(string(c.segment)) {
 		return queue.Invalid("segment", nil, "is not a segment id")
 	}
-	switch c.Pattern {
-	case pathMessage:
-		c.message, err = queue.ParseMessageID(c.PathValue("id"))
-	case pathDelayed:
+	if c.Pattern == pathDelayed {
 		c.delayed, err = queue.ParseDelayedID(c.PathValue("id"))
 	}
 	return err

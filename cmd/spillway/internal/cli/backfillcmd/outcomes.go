@@ -1,6 +1,7 @@
 package backfillcmd
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"iter"
@@ -49,7 +50,7 @@ func resultsCommand(env *app.Env) *cobra.Command {
 The results of its retries are included.
 
 They are not in the order of the input, and a newline is added to each that does not end with one. With --output json,
-each has its job's key, and the job's ID in the header spillway-result-source-id. JSON and tables show only the size of a
+each has its job's key, and the job's ID in the header spillway-job-id. JSON and tables show only the size of a
 result above 8 MiB. To save results as files, consume the result topic with --input file.`
 	return c
 }
@@ -77,7 +78,7 @@ func failuresCommand(env *app.Env) *cobra.Command {
 					return err
 				}
 				h := m.Headers()
-				table.Add(h[queue.HeaderDeadSourceID], render.KeyCell(string(m.Key)), h[queue.HeaderDeadAttempts],
+				table.Add(cmp.Or(h[queue.HeaderJobID], h[queue.HeaderDeadSourceID]), render.KeyCell(string(m.Key)), h[queue.HeaderDeadAttempts],
 					reasonText(h[queue.HeaderDeadReason]), body)
 			}
 			_, err = io.WriteString(env.Stdout, terminal.Text(table.String()))

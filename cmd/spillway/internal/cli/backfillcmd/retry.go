@@ -32,7 +32,7 @@ func retryCommand(env *app.Env) *cobra.Command {
 	c.Long = c.Short + `.
 
 The backfill must have ended. The new one is called NEW, or else NAME.retry, then NAME.retry2, and so on. Its jobs
-have the keys, headers and bodies of the failed ones. It adds to the results of NAME, and announces its end in the same
+have the IDs, keys, headers and bodies of the failed ones. It adds to the results of NAME, and announces its end in the same
 topic. It inherits the settings, a dead-letter topic that a flag has named, and a trigger with --function or --command.
 Pass --exec or --webhook again, because commands and secrets are not stored.
 

@@ -44,7 +44,7 @@ func cancelCommand(env *app.Env) *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-The unfinished jobs count as removed, and the end is announced as usual. Jobs that are running are not stopped, but
+The unfinished jobs count as cancelled, and the end is announced as usual. Jobs that are running are not stopped, but
 their results are discarded. Earlier results and failures stay. A cancelled backfill cannot be resumed; to stop one
 for a while, run "spillway pause NAME". If standard input is a terminal, the command asks first.`
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")

@@ -16,7 +16,7 @@ import (
 
 const (
 	patternUsage = "only messages whose reason has this `pattern`, exactly as dead-letters --by-pattern prints it"
-	searchUsage  = "only messages with this `text` in their reason, stack trace, key or body, ignoring case, or with this ID, source ID or SQS MessageId"
+	searchUsage  = "only messages with this `text` in their reason, stack trace, key or body, ignoring case, or with this ID, source ID, job ID or SQS MessageId"
 )
 
 // DeadLettersCommand returns `spillway dead-letters`.
@@ -89,7 +89,12 @@ func listDeadLetters(ctx context.Context, s *app.Connection, topic string, o cli
 	if s.JSON {
 		return printMessages(ctx, s, all, 0)
 	}
-	return app.PrintAll(s, all, []string{"ID", "KEY", "FAILED", "SOURCE", "ATTEMPTS", "REASON", "BODY"}, func(m *client.Received) []any {
+	list, err := app.Collect(all, 0)
+	if err != nil {
+		return err
+	}
+	jobID := func(m *client.Received) string { return m.Headers()[queue.HeaderJobID] }
+	return printWithJobs(s, list, []string{"ID", "KEY", "FAILED", "SOURCE", "ATTEMPTS", "REASON", "BODY"}, jobID, func(m *client.Received) []any {
 		h := m.Headers()
 		source := h[queue.HeaderDeadSourceTopic]
 		if name := h[queue.HeaderDeadSubscription]; name != "" {

@@ -73,7 +73,7 @@ says what a subscription has done with a message that you have found.`
   spillway peek orders --text 'order 1001'
   spillway peek orders --key c42 --header kind=refund --budget 50000`
 	fs := c.Flags()
-	fs.StringVar(&id, "id", "", "show the message with this `id`, its headers, and the stack trace of a dead letter")
+	fs.StringVar(&id, "id", "", "show the message or job with this `id`, its headers, and the stack trace of a dead letter")
 	fs.StringVar(&segment, "segment", "", "`id` of the segment to read")
 	fs.Uint64Var(&offset, "offset", 0, "offset in the segment to start at")
 	fs.StringVar(&from, "from", "", "start with messages created at this `time`, or this long ago")

@@ -15,11 +15,10 @@ import (
 
 // peekMessage prints one message with its headers.
 func peekMessage(ctx context.Context, s *app.Connection, topic, idText string) error {
-	id, err := queue.ParseMessageID(idText)
-	if err != nil {
-		return exit.Usagef("--id: %q is not a message ID, as printed by spillway peek", idText)
+	if !app.IsJobID(idText) {
+		return exit.Usagef("--id: %q is not a message ID, as printed by spillway peek, or the ID of a job", idText)
 	}
-	m, err := s.Client.GetMessage(ctx, topic, id)
+	m, err := s.Client.GetJobMessage(ctx, topic, idText)
 	if err != nil {
 		return err
 	}
@@ -32,7 +31,7 @@ func peekMessage(ctx context.Context, s *app.Connection, topic, idText string) e
 // messageDetail formats a message as a table. A stack trace follows the table, where it can keep its lines.
 func messageDetail(m *client.Received) string {
 	rows := [][2]any{
-		{"id", m.ID},
+		{"id", render.IDOf(m)},
 		{"key", string(m.Key)},
 		{"created", render.TimeOf(m.Created)},
 		{"visible", render.TimeOf(m.Visible)},

@@ -16,7 +16,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // pendingAction describes a subcommand of pending that changes messages.
@@ -101,7 +100,8 @@ func pendingList(env *app.Env) *cobra.Command {
 					maxDeliveries = render.ValueOf(sub.Config.MaxDeliveries)
 				}
 			}
-			return app.PrintList(s, list, []string{"ID", "KEY", "STATE", "ATTEMPTS", "UNTIL", "CONSUMER", "IN FLIGHT", "REASON"},
+			return printWithJobs(s, list, []string{"ID", "KEY", "STATE", "ATTEMPTS", "UNTIL", "CONSUMER", "IN FLIGHT", "REASON"},
+				func(m *wire.PendingMessage) string { return m.JobID },
 				func(m *wire.PendingMessage) []any {
 					until := cmp.Or(m.ClaimExpiresAt, m.NextAttemptAt)
 					shown := strings.ReplaceAll(m.State, "_", "-")
@@ -124,11 +124,20 @@ func pendingList(env *app.Env) *cobra.Command {
 		"Two states are also in flight: the handler of an overdue message has ignored its timeout, and a message behind:ID\n" +
 		"has not started, because it waits in its consumer for that earlier message of its key.\n" +
 		"IN FLIGHT is how long consumers have held the message at least, not counting failed deliveries.\n" +
+		"JOB is the ID that a job's submit returned, if a delay or a retry has given its message another.\n" +
 		"For the jobs of an asynchronous trigger, IN FLIGHT is the job's age, and UNTIL is its deadline."
 	c.Example = "  spillway pending list orders billing --state waiting"
 	c.Flags().StringVar(&stateFlag, "state", "", stateUsage)
 	c.Flags().IntVar(&limit, "max", limit, "maximum number of messages to show")
 	return c
+}
+
+// printWithJobs is app.PrintList, but adds the column JOB after the first if any entry has a job's ID.
+func printWithJobs[T any](s *app.Connection, list []T, columns []string, jobID func(T) string, row func(T) []any) error {
+	if !slices.ContainsFunc(list, func(entry T) bool { return jobID(entry) != "" }) {
+		return app.PrintList(s, list, columns, row)
+	}
+	return app.PrintList(s, list, slices.Insert(columns, 1, "JOB"), func(entry T) []any { return slices.Insert(row(entry), 1, any(jobID(entry))) })
 }
 
 func pendingChange(env *app.Env, action *pendingAction) *cobra.Command {
@@ -215,8 +224,8 @@ func selectedIDs(ids []string, all bool) ([]string, error) {
 		return nil, exit.Usagef("specify either message IDs or --all")
 	}
 	for _, id := range ids {
-		if _, err := queue.ParseMessageID(id); err != nil {
-			return nil, exit.Usagef("%q is not a message ID, as printed by spillway pending list", id)
+		if !app.IsJobID(id) {
+			return nil, exit.Usagef("%q is not a message ID, as printed by spillway pending list, or the ID of a job", id)
 		}
 	}
 	return slices.Compact(slices.Sorted(slices.Values(ids))), nil

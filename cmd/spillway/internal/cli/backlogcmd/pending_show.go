@@ -1,6 +1,7 @@
 package backlogcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -21,13 +22,9 @@ func pendingShow(env *app.Env) *cobra.Command {
 				return exit.Usagef("%q looks like an SQS MessageId, but this command needs Spillway's ID; find that with: "+
 					"spillway peek %s --text %[1]s; or, if the message failed: spillway dead-letters DEAD_LETTER_QUEUE --search %[1]s", args[2], args[0])
 			}
-			if _, err := queue.ParseDelayedID(args[2]); err == nil {
-				return exit.Usagef("%q is a delayed ID, which identifies a message only until it is due; use: spillway delayed show %s %s; "+
-					"a message that is due has a new ID, which spillway peek prints", args[2], args[0], args[2])
-			}
-			id, err := queue.ParseMessageID(args[2])
-			if err != nil {
-				return exit.Usagef("%q is not a message ID, as printed by spillway peek", args[2])
+			id := args[2]
+			if !app.IsJobID(id) {
+				return exit.Usagef("%q is not a message ID, as printed by spillway peek, or the ID that a send returned", id)
 			}
 			status, err := s.Client.GetMessageStatus(ctx, args[0], args[1], id)
 			if err != nil {
@@ -37,16 +34,17 @@ func pendingShow(env *app.Env) *cobra.Command {
 			if status.Consumer != "" {
 				text += "; claimed by " + status.Consumer
 			}
-			if status.Reason != "" {
+			if status.Reason != "" && status.Outcome != wire.OutcomeRemoved {
 				text += "; " + reasonLabel(status.Reason) + status.Reason
 			}
-			if status.ID != id.String() {
-				text += "; a redrive has given it the ID " + status.ID
+			if status.ID != id {
+				text += "; its message now has the ID " + status.ID
 			}
 			return s.PrintLine(status, "%s is %s", id, render.Printable(text))
 		})
-	c.Long = c.Short + ".\n\nA message is ready, in flight, waiting for a retry, finished, filtered out, or no longer stored.\n" +
-		"For a finished message, the command says whether it was acknowledged, dead-lettered or cancelled, if the server can tell."
+	c.Long = c.Short + ".\n\nA message is ready, in flight, delayed, waiting for a retry, finished, filtered out, or no longer stored.\n" +
+		"For a finished message, the command says whether it was acknowledged, dead-lettered, cancelled or removed, if the server can tell.\n" +
+		"ID may be a delayed ID. With --result-lookup, as in a job queue, it stays valid when the message is due or redriven."
 	c.Example = "  spillway pending show orders billing 0123456789abcdef-7"
 	return c
 }
@@ -60,6 +58,9 @@ func describeMessageState(m *wire.MessageStatus) string {
 		}
 		return text + render.HandlerState(m.Overdue, m.Behind)
 	case wire.PendingWaiting:
+		if m.Attempts == 0 && m.Reason == "" {
+			return fmt.Sprintf("delayed: its first attempt is due at %s", m.NextAttemptAt)
+		}
 		return fmt.Sprintf("waiting for a retry: attempt %d is due at %s", m.Attempts+1, m.NextAttemptAt)
 	case wire.MessageFinished:
 		return "finished: " + describeOutcome(m)
@@ -77,6 +78,8 @@ func describeOutcome(m *wire.MessageStatus) string {
 		return "it was acknowledged by a consumer, or by an operator's skip"
 	case m.Outcome == wire.OutcomeCancelled:
 		return "it was cancelled"
+	case m.Outcome == wire.OutcomeRemoved:
+		return "it was removed, because " + cmp.Or(m.OutcomeDetail, "it was purged, skipped by a seek or has expired")
 	case m.DeadLetter != nil:
 		return fmt.Sprintf("it was dead-lettered at %s, as %s in topic %s", m.DeadLetter.MovedAt, m.DeadLetter.ID, m.DeadLetter.Topic)
 	case m.Outcome == wire.OutcomeDeadLettered:

@@ -74,7 +74,7 @@ func withRedriveFlags(env *app.Env, f *redriveFlags, c *cobra.Command) *cobra.Co
 		"`name` of the subscription of TOPIC to take the messages from, if it has several")
 	flags.StringVar(&f.req.Filter.Reason, "reason", "", "only messages with this `reason` in their header spillway-dead-letter-reason")
 	flags.StringVar(&f.req.Filter.Key, "key", "", "only messages with this `key`")
-	flags.StringArrayVar(&f.req.Filter.IDs, "id", nil, "only the message with this `id` in TOPIC, as dead-letters prints it; may be repeated")
+	flags.StringArrayVar(&f.req.Filter.IDs, "id", nil, "only the message with this `id` in TOPIC, as dead-letters prints it, or of this job; may be repeated")
 	flags.StringArrayVar(&f.headers, "filter", nil, "only messages whose headers match this `condition`, such as kind=new; may be repeated")
 	flags.StringVar(&f.from, "from", "", "only messages that failed since this `time`, or this long ago")
 	flags.StringVar(&f.until, "until", "", "only messages that failed before this `time`, or this long ago")

@@ -76,6 +76,7 @@ JSON and table output then include each message's topic and subscription.
 --exec runs a shell command for each message, with the body on standard input and these environment
 variables: SPILLWAY_TOPIC, _SUBSCRIPTION, _ID, _KEY, _ATTEMPT, _LAST_ATTEMPT (true if a failure dead-letters the
 message, else false), _CREATED_AT, _SIZE, _CONTENT_TYPE, _HEADERS (JSON) and SPILLWAY_HEADER_NAME for each header.
+SPILLWAY_JOB_ID is the ID that a job's submit returned, which stays the same after a delay or a retry.
 TRACEPARENT and TRACESTATE hold the message's trace context, if any.
 Exit code 0 acknowledges the message. Any other exit code releases it, with the last line of standard error as
 the reason, ignoring stack traces. Ctrl-C, SIGTERM and SIGHUP let running commands finish, and a second signal
@@ -493,7 +494,7 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 		if deadLettered {
 			err = fmt.Errorf("%w; that was its last attempt, so it is dead-lettered", err)
 		}
-		name := m.ID.String()
+		name := logID(m)
 		if s.showSource {
 			name += " of " + sourceName(m)
 		}
@@ -509,11 +510,19 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 	}
 }
 
+// logID returns the ID by which the log names a message. Only a job queue guarantees that of a job.
+func logID(m *client.Received) string {
+	if m.InJobQueue() {
+		return m.JobID()
+	}
+	return m.ID.String()
+}
+
 // givesBack reports whether a failure is the worker's, and so costs its message no attempt. It then says so.
 func (s *consumeStats) givesBack(m *client.Received, err error, exited *exec.ExitError) bool {
 	if folder, ok := errors.AsType[*client.TempFolderError](err); ok && folder.Verdict != tempbody.NeverFits {
 		if folder.Verdict == tempbody.Crowded { // the run ends with any other
-			s.notify("message %s is given back: %v", m.ID, folder)
+			s.notify("message %s is given back: %v", logID(m), folder)
 		}
 		return true
 	}
@@ -525,7 +534,7 @@ func (s *consumeStats) givesBack(m *client.Received, err error, exited *exec.Exi
 	if exited == nil || errors.Is(err, client.ErrClaimLost) {
 		return false
 	}
-	s.notify("message %s is given back, because its command has ended during the stop: %v", m.ID, exited)
+	s.notify("message %s is given back, because its command has ended during the stop: %v", logID(m), exited)
 	return true
 }
 

@@ -185,7 +185,7 @@ func explainLoss(err error, lost string) error {
 
 // readJob returns the job that the arguments select. Its errors do not quote a receipt.
 func readJob(env *app.Env, args []string) (job client.JobReference, _ error) {
-	if len(args) == 2 && app.Getenv(env.LookupEnv, envReceipt) == "" && isJobID(args[1]) {
+	if len(args) == 2 && app.Getenv(env.LookupEnv, envReceipt) == "" && app.IsJobID(args[1]) {
 		return job, exit.Usagef("this command takes the reference of a running job, and not an ID; to run a failed job again, use: spillway job retry %s %s",
 			render.ShellQuote(args[0]), args[1])
 	}
@@ -215,12 +215,6 @@ func readJob(env *app.Env, args []string) (job client.JobReference, _ error) {
 		return job, exit.Usagef("%s is not a job reference: a JSON object with topic, subscription and receipt", source)
 	}
 	return job, nil
-}
-
-func isJobID(text string) bool {
-	_, messageErr := queue.ParseMessageID(text)
-	_, delayedErr := queue.ParseDelayedID(text)
-	return messageErr == nil || delayedErr == nil
 }
 
 // readArgument returns an optional argument, standard input if that is "-", or else an environment variable. source says which.

@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"slices"
+	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -18,7 +19,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // submittedJobCommand returns a command that sends one request about the job that its arguments name.
@@ -41,12 +41,15 @@ func jobStatus(env *app.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return s.Print(statusAsJSON(status), statusRows(job.ID, status))
+			return s.PrintResult(s.Out, statusAsJSON(status), func() string {
+				return render.RowsText(statusRows(job.ID, status)) + deadLetterAdvice(status.DeadLetter)
+			})
 		})
 	c.Long = c.Short + `.
 
-The state is pending, succeeded, dead_lettered, cancelled, or finished if the job has ended and has no result. A pending job is
-delayed, queued, running or retrying. The exit code is 0 in any state, and 3 if the queue cannot know the ID.`
+The state is pending, succeeded, dead_lettered, cancelled, or removed if the job was purged, skipped by a seek or has expired.
+A pending job is delayed, queued, running or retrying. The exit code is 0 in any state, and 3 if the queue does not know the ID
+or no longer keeps the outcome.`
 	return c
 }
 
@@ -57,10 +60,9 @@ func statusRows(id string, status *client.JobStatus) [][2]any {
 			rows = append(rows, [2]any{name, value})
 		}
 	}
+	addTime := func(name string, t time.Time) { add(name, render.TimeAndAge(render.TimeOf(t))) }
 	add("phase", status.Phase)
-	if !status.Due.IsZero() {
-		add("due", render.TimeAndAge(render.TimeOf(status.Due)))
-	}
+	addTime("due", status.Due)
 	add("key", string(status.Key))
 	if status.Attempts > 0 {
 		add("attempts", units.Group(uint64(status.Attempts)))
@@ -68,20 +70,30 @@ func statusRows(id string, status *client.JobStatus) [][2]any {
 	add("progress", string(status.Progress))
 	add("reason", status.Reason)
 	add("detail", status.Detail)
+	addTime("submitted", status.Submitted)
+	addTime("started", status.Started)
+	addTime("ended", status.Ended)
 	return rows
+}
+
+// deadLetterAdvice returns the line with the command that shows a dead letter, or "" for nil.
+func deadLetterAdvice(at *client.DeadLetterLocation) string {
+	if at == nil {
+		return ""
+	}
+	return render.Printable("show its input and stack trace with: "+render.CommandOn("peek --id "+at.ID, at.Topic, "")) + "\n"
 }
 
 // statusAsJSON returns the status in the API's format, without the result.
 func statusAsJSON(status *client.JobStatus) wire.JobResult {
 	out := wire.JobResult{
 		State: status.State, Phase: status.Phase, Key: string(status.Key), Attempts: status.Attempts, Reason: status.Reason,
-		Progress: status.Progress, MessageID: status.ID, Detail: status.Detail,
+		Progress: status.Progress, MessageID: status.MessageID, Detail: status.Detail, DeadLetter: status.DeadLetter,
+		DueAt: render.TimeOf(status.Due), SubmittedAt: render.TimeOf(status.Submitted),
+		StartedAt: render.TimeOf(status.Started), EndedAt: render.TimeOf(status.Ended),
 	}
 	if !utf8.Valid(status.Key) {
 		out.Key, out.KeyBase64 = "", base64.StdEncoding.EncodeToString(status.Key)
-	}
-	if !status.Due.IsZero() {
-		out.DueAt = wire.Time(queue.MillisOf(status.Due))
 	}
 	return out
 }
@@ -103,7 +115,7 @@ func jobResult(env *app.Env) *cobra.Command {
 			if err == nil {
 				err = printResult(ctx, s, status)
 			}
-			if err != nil || status.State == client.JobFinished && status.Detail == "" {
+			if err != nil || status.State == client.JobSucceeded && status.Detail == "" {
 				return err
 			}
 			return resultExit(env, s, args[1], status, exit.NotFound)
@@ -113,8 +125,8 @@ func jobResult(env *app.Env) *cobra.Command {
 You need the right to read the queue's result topic. The result's body is printed unchanged. With --output json, the job's status
 is printed, and its result as a message.
 
-The exit code is 0 if the job has succeeded, with or without a result, 8 if it is still pending, 9 if it has failed, 10 if it was
-cancelled, and 3 if its outcome is unknown or no longer kept.`
+The exit code is 0 if the job has succeeded, with or without a result, 8 if it is still pending, 9 if it has failed or was removed,
+10 if it was cancelled, and 3 if its outcome is unknown, or that or its result is no longer kept.`
 	c.Example = `  spillway job result videos 0123456789abcdef-7 --wait 10m > talk.webm`
 	c.Flags().Var(&wait, "wait", "how long to wait while the job is pending")
 	return c
@@ -167,7 +179,7 @@ func refuseReference(c *cobra.Command) {
 	}
 	checkArgs := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
-		if len(args) != 2 || !isJobID(args[1]) {
+		if len(args) != 2 || !app.IsJobID(args[1]) {
 			return refusal()
 		}
 		return checkArgs(c, args)

@@ -112,13 +112,18 @@ func printResultAsJSON(ctx context.Context, s *app.Connection, status *client.Jo
 	return s.PrintLine(out, "")
 }
 
-// resultExit returns the command's outcome, and explains a missing result unless JSON has done so. finished is the exit code for
-// client.JobFinished.
-func resultExit(env *app.Env, s *app.Connection, id string, status *client.JobStatus, finished exit.Code) error {
-	code, text := finished, "has ended without a result"
+// resultExit returns the command's outcome, and explains a missing result unless JSON has done so. missing is the exit code for a
+// job that may have succeeded, but has no result.
+func resultExit(env *app.Env, s *app.Connection, id string, status *client.JobStatus, missing exit.Code) error {
+	code, text := missing, "has ended without a result"
 	switch status.State {
 	case client.JobSucceeded:
-		return nil
+		if status.Result != nil {
+			return nil
+		}
+		text = "has succeeded, but has no result"
+	case client.JobRemoved:
+		code, text = exit.NoResult, "was removed"
 	case client.JobPending:
 		code, text = exit.Pending, "is still pending"
 	case client.JobDeadLettered:

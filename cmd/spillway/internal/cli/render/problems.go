@@ -86,6 +86,7 @@ func pendingRows(m *wire.PendingMessage, maxDeliveries int) [][2]string {
 	}
 	return [][2]string{
 		{"id", m.ID},
+		{"job", m.JobID},
 		{"key", PendingKey(m)},
 		{"state", state + HandlerState(m.Overdue, m.Behind)},
 		{"consumer", m.Consumer},

@@ -221,8 +221,17 @@ func subscriptionSeek(env *app.Env) *cobra.Command {
 	var to string
 	var skipUnfinished bool
 	var position client.Position
+	findJob := func(ctx context.Context, s *app.Connection, topic string) (err error) {
+		if app.IsDelayedID(to) && position.Message.Segment == "" {
+			position.Message, err = s.MessageOfJob(ctx, topic, "--to", to)
+		}
+		return err
+	}
 	c := env.APICommand("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them",
 		func(ctx context.Context, s *app.Connection, args []string) error {
+			if err := findJob(ctx, s, args[0]); err != nil {
+				return err
+			}
 			outcome := seekOutcome(ctx, s, args[0], args[1], position)
 			seek := s.Client.Seek
 			if skipUnfinished {
@@ -239,10 +248,15 @@ func subscriptionSeek(env *app.Env) *cobra.Command {
 		if to == "" {
 			return exit.Usagef("--to is required: specify earliest, latest, a time or how long ago")
 		}
-		position, err = env.ParsePosition("--to", to)
+		if !app.IsDelayedID(to) {
+			position, err = env.ParsePosition("--to", to)
+		}
 		return err
 	}
 	return env.Destructive(c, func(ctx context.Context, s *app.Connection, args []string) (app.Loss, error) {
+		if err := findJob(ctx, s, args[0]); err != nil {
+			return app.Loss{}, err
+		}
 		loss, err := seekLoss(ctx, s, args[0], args[1], position)
 		if loss.Messages > 0 && !skipUnfinished && position.Word != client.Latest {
 			loss.Refused = true

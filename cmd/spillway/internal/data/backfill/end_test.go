@@ -34,8 +34,8 @@ func TestCancelResumesAfterAKillInEachRequest(t *testing.T) {
 		interrupt(cancel)
 		f.must(cancel(t.Context(), f.client))
 		f.must(send(t.Context(), f.client, name, jobs, Options{}))
-		if got := f.waitForEnd(name); got.State != wire.JobQueueCancelled || got.Totals != (wire.Totals{Removed: 2}) || got.NotSent != 3 {
-			t.Errorf("got %+v, want a canceled backfill with 2 jobs removed and 3 not sent", got)
+		if got := f.waitForEnd(name); got.State != wire.JobQueueCancelled || got.Totals != (wire.Totals{Cancelled: 2}) || got.NotSent != 3 {
+			t.Errorf("got %+v, want a canceled backfill with 2 jobs cancelled and 3 not sent", got)
 		}
 		f.wantJobs(name, messages[:2])
 		f.wantAnnouncements(name, 1)
@@ -51,8 +51,8 @@ func TestCancelDoesNotWaitForRunningJobs(t *testing.T) {
 	b, err := Open(t.Context(), f.client, "jobs")
 	f.must(err)
 	f.must(b.Cancel(t.Context()))
-	if got := f.waitForEnd("jobs"); got.State != wire.JobQueueCancelled || got.Totals != (wire.Totals{Removed: 5}) {
-		t.Errorf("got %+v, want a canceled backfill with 5 jobs removed", got)
+	if got := f.waitForEnd("jobs"); got.State != wire.JobQueueCancelled || got.Totals != (wire.Totals{Cancelled: 5}) {
+		t.Errorf("got %+v, want a canceled backfill with 5 jobs cancelled", got)
 	}
 }
 

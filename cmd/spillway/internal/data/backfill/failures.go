@@ -9,13 +9,18 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Failures iterates over the dead letters of the jobs whose latest outcome is a failure, always in the same order. Before
 // the end it yields all dead letters so far. An error ends the iteration.
 func (b *Backfill) Failures(ctx context.Context, s *Status) iter.Seq2[*client.Received, error] {
-	if s.Succeeded+s.DeadLettered+s.Cancelled >= s.Jobs { // every job has an outcome in the last round
+	ended := s.Succeeded + s.DeadLettered
+	if s.State != wire.JobQueueCancelled && s.State != wire.JobQueueCancelling { // cancelling a backfill does not dismiss its earlier failures
+		ended += s.Cancelled
+	}
+	if ended >= s.Jobs { // every job has an outcome in the last round
 		return b.LastRoundFailures(ctx, s)
 	}
 	return b.selectFailures(ctx, s, true)

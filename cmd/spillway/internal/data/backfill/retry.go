@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // deadLetterHeaderPrefix begins the headers that a job gets when it is dead-lettered.
@@ -107,9 +108,14 @@ func (b *Backfill) addFailures(ctx context.Context, s *Status, jobs *Jobs) error
 	return nil
 }
 
+// jobOfDeadLetter keeps the header queue.HeaderJobID, by which a retry's topic continues the job. It adds none, because the checksum of an
+// interrupted retry covers the headers.
 func jobOfDeadLetter(ctx context.Context, m *client.Received) (_ *job, err error) {
 	headers := m.Headers()
 	maps.DeleteFunc(headers, func(name, _ string) bool { return strings.HasPrefix(name, deadLetterHeaderPrefix) })
+	if queue.ValidateHeaders("headers", headers) != nil { // a job whose own headers are at a limit runs under a new ID
+		delete(headers, queue.HeaderJobID)
+	}
 	failed := &job{Record: batch.Record{Key: m.Key}}
 	if m.DedupID != "" {
 		failed.DedupID = []byte(m.DedupID)

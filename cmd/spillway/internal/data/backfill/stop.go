@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// Cancel ends the backfill early. The unfinished jobs count as removed, and the server announces the end as usual.
+// Cancel ends the backfill early. The unfinished jobs count as cancelled, and the server announces the end as usual.
 func (b *Backfill) Cancel(ctx context.Context) error {
 	current, err := b.reopen(ctx)
 	if err != nil {

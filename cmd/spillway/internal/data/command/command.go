@@ -225,6 +225,7 @@ func messageEnv(m *client.Received, headers map[string]string) []string {
 	}
 	out := []string{
 		"SPILLWAY_ID=" + m.ID.String(),
+		"SPILLWAY_JOB_ID=" + strings.ReplaceAll(cmp.Or(headers[queue.HeaderJobID], m.ID.String()), "\x00", ""),
 		"SPILLWAY_KEY=" + strings.ReplaceAll(string(m.Key), "\x00", ""),
 		"SPILLWAY_ATTEMPT=" + strconv.FormatUint(uint64(m.Attempt), 10),
 		"SPILLWAY_LAST_ATTEMPT=" + strconv.FormatBool(m.LastAttempt),
