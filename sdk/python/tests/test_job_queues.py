@@ -8,7 +8,7 @@ import tempfile
 import unittest
 from collections.abc import Callable
 from dataclasses import fields
-from datetime import date
+from datetime import UTC, date, datetime
 from pathlib import Path
 from threading import Event
 from typing import Any
@@ -28,8 +28,10 @@ from spillway import (
     DeadLetter,
     JobCancelledError,
     JobFailedError,
+    JobRemovedError,
     JobUnknownError,
     Message,
+    Result,
     Retry,
     SpillwayError,
     UnavailableError,
@@ -99,17 +101,97 @@ class Submitting(JobQueueSupport):
         await self.open()
         segment = (await self.submit()).id.partition("-")[0]
         for job_id in [f"{segment}-99", "0000000000000000-0", "nonsense"]:
-            for method in ("status", "wait", "result", "cancel", "retry"):
+            for method in ("status", "wait", "result", "dead_letter", "cancel", "retry"):
                 with self.subTest(job_id, method=method), self.assertRaises(JobUnknownError):
                     await getattr(Awaited(self.queue.job(job_id)), method)()
 
-    async def test_outcome_that_is_no_longer_kept_is_unknown(self) -> None:
+    async def test_result_that_is_no_longer_kept_is_unknown(self) -> None:
         await self.open()
         job = await self.submit()
-        ended = {"id": job.id, "job": {"state": "finished", "detail": "the job has expired"}}
+        ended = {"id": job.id, "job": {"state": "succeeded", "detail": "it has expired"}}
         self.proxy.intercept = lambda *_: json_reply({"jobs": [ended]})
-        with self.assertRaisesRegex(JobUnknownError, "has expired"):
+        with self.assertRaisesRegex(JobUnknownError, "its result is gone: it has expired"):
             await self.own(job).result()
+
+    async def test_purged_job_is_removed(self) -> None:
+        await self.open()
+        job = await self.submit()
+        await self.admin.purge_subscription(self.topic, self.subscription)
+        status = await self.own(job).wait(60)
+        self.assertEqual((status.state, status.removal_reason, status.error), ("removed", "purged", None))
+        with self.assertRaisesRegex(JobRemovedError, "was removed: purged") as raised:
+            await self.own(job).result()
+        self.assertEqual(pickle.loads(pickle.dumps(raised.exception)).reason, "purged")
+        ended = {"id": job.id, "job": {"state": "removed", "detail": "gone"}}
+        self.proxy.intercept = lambda *_: json_reply({"jobs": [ended]})
+        with self.assertRaisesRegex(JobRemovedError, "was removed: gone") as raised:
+            await self.own(job).result()
+        self.assertIsNone(raised.exception.reason)
+
+    async def test_status_has_the_times_of_a_job_without_a_result(self) -> None:
+        await self.open()
+        job, running = await self.submit(), []
+        queued = await self.own(job).status()
+        self.assertEqual((queued.message_id, queued.started_at, queued.ended_at), (job.id, None, None))
+
+        async def handle(_: Message) -> None:
+            running.append(job.status())
+
+        async with self.running(handle):
+            ended = await self.own(job).wait(60)
+        self.assertEqual((ended.state, ended.submitted_at), ("succeeded", queued.submitted_at))
+        self.assertTrue(ended.submitted_at <= running[0].started_at <= ended.ended_at <= datetime.now(UTC))
+
+    async def test_failed_job_leads_to_its_input_and_stack_trace(self) -> None:
+        await self.open(max_deliveries=1)
+        job = await self.submit(bytes(2 * MIB))
+        self.assertIsNone(await self.own(job).dead_letter())
+
+        async def handle(_: Message) -> None:
+            raise ValueError("no audio")
+
+        with self.assertLogs("spillway"):
+            async with self.running(handle):
+                status = await self.own(job).wait(60)
+        self.proxy.seen.clear()
+        letter, place = await self.own(job).dead_letter(), status.dead_letter
+        self.assertEqual((letter.id, letter.job_id, len(self.proxy.seen)), (place.id, job.id, 2))
+        self.assertGreaterEqual(place.moved_at, status.submitted_at)
+        self.assertRegex(letter.headers["spillway-dead-letter-stack-trace"], r"(?s)in handle.*ValueError: no audio")
+        self.assertTrue((await self.own(job).dead_letter(download=True)).body == bytes(2 * MIB))
+        self.proxy.intercept = lambda action, _: api_failure(403, "forbidden") if action == place.id else None
+        with self.assertRaises(AuthError):
+            await self.own(job).dead_letter()
+        self.proxy.intercept = lambda *_: None
+        await self.admin.purge_topic(place.topic)
+        self.assertIsNone(await self.own(job).dead_letter())
+
+    async def test_job_keeps_its_id_through_a_delay_and_a_retry(self) -> None:
+        exporter, provider = InMemorySpanExporter(), TracerProvider(shutdown_on_exit=False)
+        provider.add_span_processor(SimpleSpanProcessor(exporter))
+        self.enterContext(patch("opentelemetry.trace.get_tracer_provider", lambda: provider))
+        await self.open()
+        job, seen = await self.submit(delay=0.001), []
+
+        async def handle(message: Message) -> Result:
+            seen.append(message)
+            if len(seen) == 1:
+                raise DeadLetter("no audio")
+            return Result(message.job_id, headers=message.headers)
+
+        with self.assertLogs("spillway") as logs:
+            async with self.running(handle):
+                await self.own(job).wait(60)
+                await self.own(job).retry()
+                result = await self.own(job).result(60)
+                self.assertEqual([message.job_id for message in (*seen, result)], [job.id] * 3)
+                self.assertEqual(len({job.id, seen[0].id, seen[1].id}), 3)
+                self.assertEqual((await self.own(job).status()).message_id, seen[1].id)
+                child = await self.submit(headers=seen[1].headers)
+                self.assertEqual((await self.own(child).result(60)).text(), child.id)
+        self.assertIn(f"message {job.id} (", logs.output[0])
+        spans = [span for span in exporter.get_finished_spans() if span.name.startswith("process")]
+        self.assertEqual([span.attributes["messaging.message.id"] for span in spans], [job.id, job.id, child.id])
 
     async def test_failed_job_has_its_reason_and_can_be_retried(self) -> None:
         await self.open()
@@ -500,6 +582,19 @@ class Targets(JobQueueSupport):
 
         await self.function(handle)(await self.event())
         self.assertEqual(((await self.own(self.job).status()).progress, self.plain_extensions()), (100, []))
+
+    async def test_function_knows_a_delayed_job_by_its_id(self) -> None:
+        await self.open()
+        next_event = await self.capture_jobs()
+        job = await self.submit(delay=0.001)
+
+        async def handle(message: Message) -> None:
+            raise DeadLetter(message.job_id)
+
+        with self.assertLogs("spillway") as logs:
+            await self.function(handle)(await next_event())
+        self.assertEqual((await self.own(job).wait(60)).error, job.id)
+        self.assertIn(f"message {job.id} (", logs.output[0])
 
     async def test_function_leaves_a_checkpoint_and_returns_a_value(self) -> None:
         self.delay_reports()

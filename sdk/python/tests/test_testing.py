@@ -31,13 +31,25 @@ class MakeMessage(unittest.TestCase):
         self.assertEqual(message.created_at, at)
         self.assertFalse(message.cancelled.is_set())
 
+    def test_job_id_is_the_id_unless_there_is_another(self) -> None:
+        plain, delayed = make_message(id="m"), make_message(id="m", job_id="j")
+        self.assertEqual((plain.job_id, delayed.id, delayed.job_id), ("m", "m", "j"))
+        self.assertEqual(make_message(headers=delayed.headers).job_id, "j")
+        self.assertEqual(repr(delayed), "Message(id='m', job_id='j', size=0, attempt=1)")
+
     def test_bodies(self) -> None:
         messages = [make_message(), make_message("é"), make_message(b"\xff"), make_message(json=None)]
         self.assertEqual([m.open().read() for m in messages], [b"", "é".encode(), b"\xff", b"null"])
         self.assertEqual([m.size for m in messages], [0, 2, 1, 4])
 
     def test_wrong_arguments(self) -> None:
-        for arguments in [{"body": {"a": 1}}, {"body": "a", "json": 1}, {"key": 1}, {"headers": {"a": 1}}]:
+        for arguments in [
+            {"body": {"a": 1}},
+            {"body": "a", "json": 1},
+            {"key": 1},
+            {"job_id": 1},
+            {"headers": {"a": 1}},
+        ]:
             with self.subTest(arguments), self.assertRaises(TypeError):
                 make_message(**arguments)
         with self.assertRaises(ValueError):

@@ -44,7 +44,8 @@ class Waiting:
             async with self.running(handle):
                 jobs = [await self.admin.wait_for_result(self.topic, "s", id, timeout=60) for id in ids]
         self.assertEqual([job.state for job in jobs], ["succeeded", "finished", "dead_lettered"])
-        self.assertEqual((jobs[0].result.body, jobs[0].job_id, jobs[1].result), (b"GOOD", ids[0], None))
+        self.assertEqual((jobs[0].result.body, jobs[0].message_id, jobs[1].result), (b"GOOD", ids[0], None))
+        self.assertFalse(hasattr(jobs[0], "job_id"))
 
     async def test_delayed_job_with_a_large_result(self) -> None:
         await self.admin.update_topic(self.topic, delays="allowed")

@@ -2,6 +2,7 @@
 import { EXCUSE_INTERVAL } from "./claims.js";
 import { type JobReference, subscriptionRoute } from "./client.js";
 import { ClaimLostError, type Failure, jobCancelled, type Results, SpillwayError, toError, unexpectedResponse } from "./errors.js";
+import { reportedId } from "./job-id.js";
 import type { Message } from "./messages.js";
 import { type Json, sleep } from "./platform.js";
 import { randomId } from "./random.js";
@@ -109,7 +110,7 @@ export class AsyncJob<T> {
       target.warnOnce(toError({ code: "result_ignored", message: "the Result of a job that was handed off is ignored: pass it to ackJob" }));
     this.#attempt = new Attempt(target, record, timeout, { isHandedOff: () => this.#isHandedOff, onIgnoredResult });
     this.subscription = this.#attempt.subscription;
-    if (isCancelled) this.#attempt.claim.cancellation.cancelJob(jobCancelled(entry.id));
+    if (isCancelled) this.#attempt.claim.cancellation.cancelJob(jobCancelled(reportedId(this.#attempt.claim)));
     this.#attempt.claims.results.onBlocked = () => void this.#keepClaim(Math.max(timeout, MIN_BLOCKED_CLAIM));
     this.#reference = { topic, subscription, receipt: entry.receipt };
     this.#expiresAt = startedAt + 1000 * timeout;
@@ -211,9 +212,9 @@ export class AsyncJob<T> {
 
   async #sendExtension(seconds: number): Promise<void> {
     const sentAt = performance.now();
-    const { entry, cancellation } = this.#attempt.claim;
+    const { cancellation } = this.#attempt.claim;
     try {
-      if (await this.target.client.extendJob(this.#reference, seconds)) cancellation.cancelJob(jobCancelled(entry.id));
+      if (await this.target.client.extendJob(this.#reference, seconds)) cancellation.cancelJob(jobCancelled(reportedId(this.#attempt.claim)));
     } catch (error) {
       if (error instanceof ClaimLostError && !this.#hasEnded) this.#loseClaim(error);
       throw error;
@@ -224,7 +225,7 @@ export class AsyncJob<T> {
   }
 
   #watchExpiry(): void {
-    const { id } = this.#attempt.claim.entry;
+    const id = reportedId(this.#attempt.claim);
     const expire = (): void => {
       const message = `the job of message ${id} has timed out; raise the trigger's job_timeout, or call extendClaim`;
       this.#loseClaim(toError({ code: "claim_lost", message, details: { id } }));

@@ -43,6 +43,13 @@ function namedRoute(topic: string, name: string, query = ""): string {
   return `${route(topic)}/named?name=${encodeURIComponent(name)}${query}`;
 }
 
+/** Without types, an undefined `job_id` would read as "the job is still delayed". */
+const NO_JOB_ID: PropertyDescriptor = {
+  get() {
+    throw new TypeError("a JobResult has no job_id: the ID of the job's current message is message_id");
+  },
+};
+
 function jobQuery(topic: string, subscription: string, id: string, resultTopic?: string): JobQuery {
   validate({ id }, { id: NAME });
   return { topic, subscription, resultTopic, path: subscriptionRoute(topic, subscription), resultsIn: (name) => `${route(name)}/results` };
@@ -550,7 +557,8 @@ export class Client {
   }
 
   async #toJobResult<T>({ resultTopic, lookupPath, result, ...job }: Found, { download }: LookupOptions): Promise<JobResult<T>> {
-    return result ? { ...job, result: await this.#receive<T>(resultTopic, result, { download }, lookupPath) } : job;
+    const found = result ? { ...job, result: await this.#receive<T>(resultTopic, result, { download }, lookupPath) } : job;
+    return Object.defineProperty(found, "job_id", NO_JOB_ID);
   }
 
   /** Yields the entries of all pages of a listing. */

@@ -6,6 +6,7 @@ import type { ConsumerOptions } from "./consumer-options.js";
 import { stillRunning, toError } from "./errors.js";
 import { CHECKS_PER_HORIZON, needsFreeSlot, staleAfter, starvesOtherKeys } from "./give-back.js";
 import { isPaused, joinIsolation, leaveIsolation, type Participant, Turn, UNRELATED_LIMIT } from "./isolation.js";
+import { reportedId } from "./job-id.js";
 import { GiveBack, isRequest, StoppedError } from "./outcomes.js";
 import { sleep } from "./platform.js";
 import { PollSchedule } from "./poll-schedule.js";
@@ -401,7 +402,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
     if (earlier) {
       await this.#waitFor(() => earlier.hasReturned || this.#hasOutlastedGrace(earlier, performance.now()), CANCEL_GRACE);
       if (this.isStopping && !earlier.hasReturned) return "skipped";
-      if (this.#handling.has(id)) return { error: new GiveBack(stillRunning(id), CANCEL_GRACE) };
+      if (this.#handling.has(id)) return { error: new GiveBack(stillRunning(reportedId(claim)), CANCEL_GRACE) };
     }
     if (this.#claims.repeatsLateAck(claim)) return "handled";
     if (claim.entry.run_alone) {
@@ -435,7 +436,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
     }
     job.startedAt = performance.now();
     if (result === "crowded") {
-      const { id } = job.claim.entry;
+      const id = reportedId(job.claim);
       const message = `message ${id} may have crashed a worker, but cannot run alone: other consumers are still busy after ${UNRELATED_LIMIT} s`;
       this.subscription.warn(toError({ code: "not_isolated", message, details: { id } }));
     }

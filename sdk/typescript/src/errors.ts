@@ -2,6 +2,7 @@
 import type { Json } from "./platform.js";
 
 export type Failure = { code: string; message: string; retryable?: boolean; details?: Json };
+export type RemovalReason = "purged" | "skipped" | "expired";
 export type Results<T = object> = { results: (T & { error?: Failure })[] };
 
 /**
@@ -55,7 +56,7 @@ export class HandlerTimeoutError extends SpillwayError {}
 export class WaitTimeoutError extends SpillwayError {}
 /** The job was cancelled, so it has neither a result nor a dead letter. It is also the reason of its handler's signal. */
 export class JobCancelledError extends ConflictError {}
-/** The queue cannot tell how the job has ended: the ID is not one of its own, the job has expired or was removed, or its lookup time has passed. */
+/** The queue cannot tell how the job has ended: the ID is not one of its own, or the job's outcome or result is no longer kept. */
 export class JobUnknownError extends NotFoundError {}
 
 /** `message.file()` cannot write to the temporary folder. If no job could, a consumer's `run` rejects with it. */
@@ -66,6 +67,14 @@ export class JobFailedError extends SpillwayError {
   /** Why its last attempt has failed. */
   get reason(): string {
     return String(this.details.reason ?? "");
+  }
+}
+
+/** The job has left its queue without an outcome. */
+export class JobRemovedError extends SpillwayError {
+  /** It is "skipped" after a seek, and undefined if it is not known. */
+  get reason(): RemovalReason | undefined {
+    return this.details.reason as RemovalReason | undefined;
   }
 }
 
@@ -86,6 +95,7 @@ const CLASSES: [typeof SpillwayError, RegExp][] = [
   [JobCancelledError, /^job_cancelled$/],
   [JobUnknownError, /^job_unknown$/],
   [JobFailedError, /^job_failed$/],
+  [JobRemovedError, /^job_removed$/],
   [TemporaryFolderError, /^temporary_(never_fits|crowded|unusable)$/],
 ];
 

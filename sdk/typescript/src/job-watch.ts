@@ -2,6 +2,7 @@
 import type { Cancellation } from "./cancellation.js";
 import { isRetryable, jobCancelled, type Results } from "./errors.js";
 import type { Features } from "./features.js";
+import { reportedId } from "./job-id.js";
 import type { Json } from "./platform.js";
 import type { Subscription } from "./subscription.js";
 
@@ -176,8 +177,8 @@ export class JobWatch {
       });
     }
     const response = await request;
-    for (const [i, { entry, cancellation }] of claims.entries()) {
-      if (response.results[i]!.cancelled) cancellation.cancelJob(jobCancelled(entry.id));
+    for (const [i, claim] of claims.entries()) {
+      if (response.results[i]!.cancelled) claim.cancellation.cancelJob(jobCancelled(reportedId(claim)));
     }
     return response;
   }

@@ -1,18 +1,18 @@
 // One job of a job queue, as its sender sees it.
 import { change } from "./changes.js";
 import { type Client, connection, jobRoute, lookups, route } from "./client.js";
-import { jobCancelled, SpillwayError, toError } from "./errors.js";
+import { jobCancelled, NotFoundError, type RemovalReason, SpillwayError, toError } from "./errors.js";
 import { type JobResult, LOOKUP_OPTIONS, type LookupOptions, WAIT_OPTIONS } from "./lookup.js";
 import type { Message } from "./messages.js";
 import { validateOptions } from "./outgoing.js";
 import { abortable, type Bytes, platform } from "./platform.js";
 import type { WaitOptions } from "./waiter.js";
 
-export type JobState = JobResult["state"];
+export type JobState = Exclude<JobResult["state"], "finished">;
 
 /** How a job is doing. */
 export interface JobStatus {
-  /** It is "finished" if the job was acknowledged without a result, or if its outcome is no longer known, which `detail` then says. */
+  /** A job succeeds with or without a result. It is "removed" if it has left the queue without an outcome. */
   state: JobState;
   /** What a pending job is doing. */
   phase?: JobResult["phase"];
@@ -26,6 +26,18 @@ export interface JobStatus {
   key?: string | Bytes;
   /** When a job that is delayed or retrying can start. */
   due_at?: Date;
+  submitted_at?: Date;
+  /** When the running attempt began. */
+  started_at?: Date;
+  /** When the job succeeded, failed or was cancelled. */
+  ended_at?: Date;
+  /** The ID of the job's current message. A delayed job has none until it is due, and a retry changes it. */
+  message_id?: string;
+  /** Where a failed job's dead letter was stored, if the caller may see that topic. It may have been removed since. */
+  dead_letter?: { topic: string; id: string; moved_at: Date };
+  /** Why the job was removed, if that is known. */
+  removal_reason?: RemovalReason;
+  /** What has happened to a removed job, for people. */
   detail?: string;
 }
 
@@ -64,7 +76,7 @@ export class Job<R = unknown> {
 
   /**
    * Waits for the job's result, also through outages. It returns undefined if the handler has returned nothing. Otherwise it throws a
-   * JobFailedError, JobCancelledError, JobUnknownError or WaitTimeoutError.
+   * JobFailedError, JobCancelledError, JobRemovedError, JobUnknownError or WaitTimeoutError.
    * A large result is downloaded only if it is JSON, since `json()` cannot wait, unless the option `download` says otherwise.
    */
   async result(options: WaitOptions & Pick<LookupOptions, "download"> = {}): Promise<Message<R> | undefined> {
@@ -76,9 +88,31 @@ export class Job<R = unknown> {
     if (state === "dead_lettered") {
       throw toError({ code: "job_failed", message: `${this.#subject} has failed${reason && `: ${reason}`}`, details: { id: this.id, reason, attempts } });
     }
-    if (options.download ?? /[/+]json\s*(;|$)/i.test(result?.content_type ?? "")) await abortable(Promise.resolve(result?.bytes()), options.signal);
-    if (result || (state === "finished" && !detail)) return result;
-    throw this.#unknown(detail ?? `its state is ${state}`);
+    if (state === "removed") {
+      const message = `${this.#subject} was removed: ${reason || detail || "the reason is unknown"}`;
+      throw toError({ code: "job_removed", message, details: { id: this.id, reason: found.reason } });
+    }
+    if (result && (options.download ?? isJson(result))) await abortable(result.bytes(), options.signal);
+    if (result || (state === "succeeded" && !detail)) return result;
+    if (state !== "succeeded") throw this.#unknown(detail ?? `its state is ${state}`);
+    throw toError({ code: "job_unknown", message: `${this.#subject} has succeeded, but its result is gone: ${detail}`, details: { id: this.id } });
+  }
+
+  /**
+   * Returns the dead letter of a failed job. Its body is the input, which is downloaded as a result is, and `T` is the type of its `json()`.
+   * The stack trace is in the header `spillway-dead-letter-stack-trace`.
+   * It returns undefined if the job has not failed, if the dead letter is gone, or if the caller may not see the dead-letter topic.
+   */
+  async deadLetter<T = unknown>(options: Pick<LookupOptions, "download"> = {}): Promise<Message<T> | undefined> {
+    validateOptions("deadLetter", options, { download: LOOKUP_OPTIONS.download });
+    const { dead_letter } = await this.status();
+    if (!dead_letter) return undefined;
+    const message = await this.#client.getMessage<T>(dead_letter.topic, dead_letter.id, { download: false }).catch((error: unknown) => {
+      if (error instanceof NotFoundError && error.code !== "http_error") return undefined; // a gateway's 404 says nothing of the message
+      throw error;
+    });
+    if (message && (options.download ?? isJson(message))) await message.bytes();
+    return message;
   }
 
   /** Cancels the job, unless it has ended. A job that has not started never does, and the signal of a running handler aborts. */
@@ -117,7 +151,23 @@ function namesNoJob(error: unknown): error is SpillwayError {
   return ["message_not_found", "segment_not_found"].includes(error.code) || (error.code === "invalid_argument" && error.details.field === "id");
 }
 
-function toStatus({ state, phase, progress, attempts = 0, reason, key, key_base64, due_at, detail }: JobResult): JobStatus {
-  const optional = { phase, progress, error: reason, key: key_base64 ? platform.fromBase64(key_base64) : key, due_at: due_at && new Date(due_at), detail };
-  return { state, attempts, ...Object.fromEntries(Object.entries(optional).filter(([, value]) => value !== undefined)) };
+const isJson = ({ content_type = "" }: Message): boolean => /[/+]json\s*(;|$)/i.test(content_type);
+const toDate = (time?: string): Date | undefined => (time ? new Date(time) : undefined);
+
+function toStatus(job: JobResult): JobStatus {
+  const { state, phase, progress, attempts = 0, reason, key, key_base64, message_id, dead_letter, detail } = job;
+  const optional = {
+    phase,
+    progress,
+    [state === "removed" ? "removal_reason" : "error"]: reason,
+    key: key_base64 ? platform.fromBase64(key_base64) : key,
+    due_at: toDate(job.due_at),
+    submitted_at: toDate(job.submitted_at),
+    started_at: toDate(job.started_at),
+    ended_at: toDate(job.ended_at),
+    message_id,
+    dead_letter: dead_letter && { ...dead_letter, moved_at: new Date(dead_letter.moved_at) },
+    detail,
+  };
+  return { state: state as JobState, attempts, ...Object.fromEntries(Object.entries(optional).filter(([, value]) => value !== undefined)) };
 }

@@ -6,7 +6,7 @@ import { SETTINGS_MEDIA_TYPE } from "./http.js";
 import type { Entry, Message } from "./messages.js";
 import { sleep, type Strings } from "./platform.js";
 import { backoffDelay, retry } from "./retry.js";
-import type { SubscriptionStatus } from "./schemas.js";
+import type { DeadLetterLocation, SubscriptionStatus } from "./schemas.js";
 import { UPLOAD_OPTIONS } from "./upload.js";
 import { BOOLEAN, NAME, optional } from "./validate.js";
 import { outageWarning, requestTimeout, secondsUntil, timeoutError, Waiter, type WaitOptions, type WaitResponse, type WaitSource } from "./waiter.js";
@@ -16,25 +16,32 @@ const OUTDATED_CODES = ["result_lookup_disabled", "topic_not_found"];
 
 /** What has become of a job. `T` is the type of `result.json()`. */
 export type JobResult<T = unknown> = {
-  /** It is "finished" if the job has ended and no result can be found. */
-  state: "pending" | "succeeded" | "dead_lettered" | "cancelled" | "finished";
+  /** Only a job queue has "removed", and "succeeded" without a result. Elsewhere, it is "finished" if the job has ended and no result can be found. */
+  state: "pending" | "succeeded" | "dead_lettered" | "cancelled" | "removed" | "finished";
   /** What a pending job is doing. */
   phase?: "delayed" | "queued" | "running" | "retrying";
   /** The job's key, which is in `key_base64` if it is not UTF-8. */
   key?: string;
   key_base64?: string;
   attempts?: number;
-  /** Why the job was dead-lettered, or why the last attempt of a pending job has failed. */
+  /** Why the job was dead-lettered, or why the last attempt of a pending job has failed. Of a removed job, it is a RemovalReason. */
   reason?: string;
   /** The last value that a handler has reported. */
   progress?: unknown;
   /** When a job that is delayed or retrying can be claimed. */
   due_at?: string;
-  /** The message in the result topic, if the job has succeeded. */
+  submitted_at?: string;
+  /** When the running attempt began, in a job queue. */
+  started_at?: string;
+  /** When the job succeeded, failed or was cancelled. */
+  ended_at?: string;
+  /** Of a failed job in a job queue, if the caller may see the dead-letter topic. */
+  dead_letter?: DeadLetterLocation;
+  /** The message in the result topic, if the job has one. */
   result?: Message<T>;
-  /** The job's ID in its topic. A delayed job has none until it is due. */
-  job_id?: string;
-  /** Why a finished job has no result. */
+  /** The ID of the job's current message. A delayed job has none until it is due, and a retry changes it. */
+  message_id?: string;
+  /** Why a job that has ended has no result. A job that has succeeded without one has no detail. */
   detail?: string;
 };
 

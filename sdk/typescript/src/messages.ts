@@ -2,6 +2,7 @@
 import { Cancellation } from "./cancellation.js";
 import { downloadChunks, downloadTo } from "./download.js";
 import { type Failure, TemporaryFolderError, toError } from "./errors.js";
+import { jobIdOf } from "./job-id.js";
 import { contentTypeOf } from "./outgoing.js";
 import { type Bytes, type Fill, platform, requireFiles, type Strings, type TemporaryFile } from "./platform.js";
 import { encodeProgress, lastProgress } from "./progress.js";
@@ -12,6 +13,8 @@ import { STRING, validate } from "./validate.js";
 /** A received message. `T` is the type of its JSON body. */
 export interface Message<T = unknown> {
   id: string;
+  /** The ID that the job's submit returned, which a delay and a retry keep. In a result or a dead letter, it is that of its job. */
+  jobId: string;
   /** Where a consumer or trigger has claimed the message. A message from `read` has neither field. */
   topic?: string;
   subscription?: string;
@@ -298,7 +301,8 @@ export function toMessage<T>(origin: Origin | undefined, entry: Entry, cancellat
   const reference = entry.reference?.length ? entry.reference : undefined;
   if (reference) validateFormat(reference);
   const [key, body] = [toBytes(entry.key, entry.key_base64), toBytes(entry.body, entry.body_base64)];
-  const message: Message<T> = Object.assign(Object.create(PROTOTYPE), { id, key, body, headers, dedup_id, attempt, created_at: new Date(entry.created_at) });
+  const fields = { id, jobId: jobIdOf(entry), key, body, headers, dedup_id, attempt, created_at: new Date(entry.created_at) };
+  const message: Message<T> = Object.assign(Object.create(PROTOTYPE), fields);
   const stored = reference && origin && new StoredBody(origin, id, reference.length, reference);
   const context: Context = { origin, cancellation, onProgress, stop, id, size: stored?.size ?? body.length, stored, isInMemory: !stored };
   Object.defineProperty(message, CONTEXT, { value: context });

@@ -2,6 +2,7 @@
 import type { Claim, Claims, ReleaseFields, Stored } from "./claims.js";
 import type { ConsumerOptions } from "./consumer-options.js";
 import { ClaimLostError, InvalidArgumentError, isRetryable, JobCancelledError, type SpillwayError, toError } from "./errors.js";
+import { jobIdOf, reportedId } from "./job-id.js";
 import { type Message, type OnProgress, temporaryFailureOf, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, runHandlerChain } from "./middleware.js";
 import { type Backoff, becomesDeadLetter, DeadLetter, decide, GiveBack, isDecision, Postpone, REASON_INTERRUPTED, StoppedError } from "./outcomes.js";
@@ -137,7 +138,7 @@ export class Processor<T> {
     const { id, attempt } = claim.entry;
     const isLast = claim.entry.last_attempt && !this.#isExcused(claim);
     const action = becomesDeadLetter(error, isLast) ? "dead_letter" : "retry";
-    const failed: FailedAttempt = { topic: this.subscription.topic, subscription: this.subscription.name, id, attempt, action };
+    const failed: FailedAttempt = { topic: this.subscription.topic, subscription: this.subscription.name, id, jobId: jobIdOf(claim.entry), attempt, action };
     if (this.options.on_failure) return callHook("on_failure", () => this.options.on_failure?.(error, failed));
     const isReported = error === claim.cancellation.reason; // a cancellation is reported when it happens
     if (this.options.warn) {
@@ -145,7 +146,7 @@ export class Processor<T> {
       // The error alone does not tell this hook what becomes of the message.
       if (isLast) this.#warnAbout(claim, "dead_lettered", `failed its last attempt (${attempt}) and goes to the dead-letter topic`);
     } else if (!isReported || isLast) {
-      logFailure(failed, isDecision(error) ? error.message : error);
+      logFailure({ ...failed, id: reportedId(claim) }, isDecision(error) ? error.message : error);
     }
   }
 
@@ -169,7 +170,7 @@ export class Processor<T> {
       hasRun = await runHandlerChain(this.options, message, attempt);
     };
     const isGivenBack = (): boolean => (temporaryFailureOf(message)?.details.verdict ?? "never_fits") !== "never_fits";
-    await traceProcess(this.subscription, entry, work, (error) => !isGivenBack() && this.#becomesDeadLetter(claim, error));
+    await traceProcess(this.subscription, { id: reportedId(claim), headers: entry.headers }, work, (error) => !isGivenBack() && this.#becomesDeadLetter(claim, error));
     return hasRun;
   }
 
@@ -230,7 +231,7 @@ export class Processor<T> {
     const { timeout } = this.options;
     if (timeout === undefined) return undefined;
     return setTimeout(() => {
-      const error = toError({ code: "handler_timeout", message: `the handler exceeded its timeout of ${timeout} s`, details: { id: claim.entry.id } });
+      const error = toError({ code: "handler_timeout", message: `the handler exceeded its timeout of ${timeout} s`, details: { id: reportedId(claim) } });
       claim.timedOut = { isBeforeStop: !this.host.stop?.hasBegun };
       claim.cancellation.cancel(error);
       this.subscription.warn(error); // now, because the handler may never return
@@ -244,7 +245,8 @@ export class Processor<T> {
     return true;
   }
 
-  #warnAbout({ entry: { id } }: Claim, code: string, text: string): void {
+  #warnAbout(claim: Claim, code: string, text: string): void {
+    const id = reportedId(claim);
     this.subscription.warn(toError({ code, message: `message ${id} ${text}`, details: { id } }));
   }
 }

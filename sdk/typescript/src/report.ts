@@ -12,6 +12,8 @@ export interface FailedAttempt {
   subscription: string;
   /** The ID of the message. */
   id: string;
+  /** As in the message. */
+  jobId: string;
   attempt: number;
   /** It is "dead_letter" if the handler has thrown DeadLetter, or if this was the message's last attempt. */
   action: "retry" | "dead_letter";

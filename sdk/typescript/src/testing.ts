@@ -2,6 +2,7 @@
 import { Cancellation } from "./cancellation.js";
 import { OPTIONS } from "./consumer-options.js";
 import { jobCancelled } from "./errors.js";
+import { JOB_ID_HEADER } from "./job-id.js";
 import { encodeJson } from "./json.js";
 import { type Message, temporaryFailureOf, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, type Middleware, runHandlerChain } from "./middleware.js";
@@ -27,6 +28,8 @@ export interface MessageFields<T = unknown> {
   /** What an earlier attempt has reported. */
   last_progress?: unknown;
   id?: string;
+  /** The `id` by default, as for a job that was neither delayed nor retried. */
+  jobId?: string;
   dedup_id?: string;
   created_at?: Date;
   topic?: string;
@@ -78,6 +81,7 @@ const MESSAGE_FIELDS: Record<keyof MessageFields, Rule> = {
   last_attempt: BOOLEAN,
   last_progress: ANY,
   id: optional(STRING),
+  jobId: optional(STRING),
   dedup_id: optional(STRING),
   created_at: optional(["a Date", (value) => typeTag(value) === "Date"]),
   topic: optional(STRING),
@@ -108,7 +112,8 @@ export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message
   signal?.addEventListener("abort", () => cancellation.cancel(signal.reason));
   const checkpoint = fields.last_progress !== undefined && { [PROGRESS_HEADER]: encodeProgress(fields.last_progress) };
   const progress: unknown[] = [];
-  const entry = { id, headers: { ...headers, ...checkpoint }, dedup_id, attempt, ...encoded };
+  const job = fields.jobId !== undefined && { [JOB_ID_HEADER]: fields.jobId };
+  const entry = { id, headers: { ...headers, ...checkpoint, ...job }, dedup_id, attempt, ...encoded };
   const stop = new Stop();
   const message = toMessage<T>(undefined, entry, cancellation, { onProgress: (value) => progress.push(JSON.parse(value)), stop });
   message.topic = fields.topic ?? "test";
@@ -122,7 +127,7 @@ export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message
 export function cancelJob(message: Message): void {
   const attempt = attempts.get(message);
   if (!attempt) throw new TypeError("cancelJob needs a message from makeMessage");
-  attempt.cancellation.cancelJob(jobCancelled(message.id));
+  attempt.cancellation.cancelJob(jobCancelled(message.jobId));
 }
 
 /** Begins the stop of the worker that handles a message from `makeMessage`. A failure then uses up no attempt. */

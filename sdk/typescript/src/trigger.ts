@@ -4,6 +4,7 @@ import { Client, CLIENT } from "./client.js";
 import { type ConsumerOptions, OPTIONS, validateTimeout } from "./consumer-options.js";
 import { configuredEndpoint } from "./environment.js";
 import { type SpillwayError, stillRunning, toError } from "./errors.js";
+import { reportedId } from "./job-id.js";
 import { JobWatch } from "./job-watch.js";
 import { GENERATOR_ERROR } from "./middleware.js";
 import { abortable, sleep } from "./platform.js";
@@ -125,7 +126,7 @@ export class Attempt<T> {
       return { error: cancellation.reason };
     }
     // It counts, or a handler that never returns would keep its message from ever becoming a dead letter.
-    if (running.has(name)) return { error: stillRunning(entry.id) };
+    if (running.has(name)) return { error: stillRunning(reportedId(this.claim)) };
     const ended = new AbortController();
     const { promise: abandoned, resolve: abandon } = Promise.withResolvers<"abandoned">();
     const after = (seconds: number, act: () => void): void => void sleep(seconds, ended.signal).then((hasPassed) => hasPassed && act());
@@ -143,7 +144,7 @@ export class Attempt<T> {
     if (typeof outcome === "object") return outcome;
     // The message has no expiry and its processor is never stopped, so only a generator is skipped.
     if (outcome !== "abandoned") return { error: new TypeError(GENERATOR_ERROR) };
-    const { id } = this.claim.entry;
+    const id = reportedId(this.claim);
     const message = `the handler of message ${id} is still running after its cancellation; pass message.signal to slow calls`;
     this.subscription.warn(toError({ code: "handler_abandoned", message, details: { id } }));
     cutoff.onAbandoned?.(attempt);

@@ -78,8 +78,8 @@ test("on_failure and the default log say which message has failed", async (t) =>
   const { warnings } = await releasesAfter(errors, {}, { on_failure: (...args: [unknown, FailedAttempt]) => seen.push(args) });
   const { topic, id } = seen[0][1];
   assert.deepEqual(seen, [
-    [errors[0], { topic, subscription: "s", id, attempt: 1, action: "retry" }],
-    [errors[1], { topic, subscription: "s", id, attempt: 2, action: "dead_letter" }],
+    [errors[0], { topic, subscription: "s", id, jobId: id, attempt: 1, action: "retry" }],
+    [errors[1], { topic, subscription: "s", id, jobId: id, attempt: 2, action: "dead_letter" }],
   ]);
   assert.ok(id.endsWith("-0") && !warnings.some((error) => errors.includes(error)));
 

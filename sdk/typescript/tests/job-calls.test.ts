@@ -1,7 +1,7 @@
 // The requests behind a job queue's calls, and what each response means, against scripted responses.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { AuthError, ConflictError, JobCancelledError, JobFailedError, JobUnknownError, Result, WaitTimeoutError } from "spillway-mq";
+import { AuthError, ConflictError, JobCancelledError, JobFailedError, JobRemovedError, JobUnknownError, Result, WaitTimeoutError } from "spillway-mq";
 import { refusal, scripted } from "./job-support.js";
 
 const QUEUE = { name: "videos", subscription: "workers", result_topic: "videos.results" };
@@ -65,8 +65,8 @@ test("both waits continue through pending states and outages", async () => {
 
 test("a job without a result is told apart from one whose outcome is unknown", async () => {
   const { job } = await jobWith(
-    ended({ state: "finished" }),
-    ended({ state: "finished", detail: "it has expired" }),
+    ended({ state: "succeeded" }),
+    ended({ state: "succeeded", detail: "it has expired" }),
     { jobs: [{ id: "j", error: { code: "message_not_found", message: "no such job" } }] },
     refusal(404, "message_not_found"),
     ended({ state: "dead_lettered", reason: "broken", attempts: 5 }),
@@ -74,12 +74,30 @@ test("a job without a result is told apart from one whose outcome is unknown", a
     { jobs: [] },
   );
   assert.equal(await job.result(), undefined);
-  await assert.rejects(job.result(), (error) => error instanceof JobUnknownError && /it has expired/.test(error.message));
+  await assert.rejects(job.result(), (error) => error instanceof JobUnknownError && /result is gone: it has expired/.test(error.message));
   await assert.rejects(job.result(), JobUnknownError);
   await assert.rejects(job.status(), JobUnknownError);
   await assert.rejects(job.result(), (error) => error instanceof JobFailedError && error.reason === "broken" && error.details.attempts === 5);
   await assert.rejects(job.result(), JobCancelledError);
   await assert.rejects(job.result({ timeout: 0 }), WaitTimeoutError);
+});
+
+test("a removed job has its reason, if that is known, but no error", async () => {
+  const { job } = await jobWith({ state: "removed", reason: "expired" }, ended({ state: "removed", reason: "skipped" }), ended({ state: "removed", detail: "gone" }));
+  assert.deepEqual(await job.status(), { state: "removed", attempts: 0, removal_reason: "expired" });
+  await assert.rejects(job.result(), (error) => error instanceof JobRemovedError && error.reason === "skipped" && error.message.endsWith("removed: skipped"));
+  await assert.rejects(job.result(), (error) => error instanceof JobRemovedError && error.reason === undefined && error.message.endsWith("removed: gone"));
+});
+
+test("a dead letter that is gone is undefined, but a refusal to read it is an error", async () => {
+  const failed = { state: "dead_lettered", dead_letter: { topic: "videos.dead", id: "d", moved_at: created_at } };
+  const [gone, gateway] = [refusal(404, "message_not_found"), new Response("", { status: 404 })];
+  const { job, requests } = await jobWith(failed, gone, failed, refusal(403, "forbidden"), failed, gateway, refusal(404, "message_not_found"));
+  assert.equal(await job.deadLetter(), undefined);
+  assert.deepEqual(requests, ["GET videos/jobs/j", "GET videos.dead/messages/d"]);
+  await assert.rejects(job.deadLetter(), AuthError);
+  await assert.rejects(job.deadLetter(), { code: "http_error" });
+  await assert.rejects(job.deadLetter(), JobUnknownError);
 });
 
 const found = (url: string, expires_at: string) => ({

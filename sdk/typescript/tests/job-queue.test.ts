@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { test, type TestContext } from "node:test";
 import { Client, ConflictError, type ConsumerOptions, DeadLetter, handOff, JobCancelledError, JobFailedError, type JobQueueSettings } from "spillway-mq";
-import { type JobReference, JobUnknownError, type Message, Retry, WaitTimeoutError, WebhookHandler } from "spillway-mq";
+import { Consumer, type JobReference, JobRemovedError, JobUnknownError, type Message, Result, Retry, type SpillwayError, WaitTimeoutError, WebhookHandler } from "spillway-mq";
 import { endpoint, setUp, token, until, VISIBILITY } from "./support.js";
 import { ASYNC, CALL_TIMEOUT, SECRET, serve, untilCancelled } from "./trigger-support.js";
 
@@ -33,7 +33,9 @@ test("a job is submitted, shows its progress, and has its handler's return value
   const job = await queue.submitJson({ video: 7 }, { key: "customer-7", dedup_id: "v7" });
   const again = await queue.submit("again", { key: "customer-7", dedup_id: "v7" });
   assert.deepEqual([again.id, again.duplicate], [job.id, true]);
-  assert.deepEqual(await job.status(), { state: "pending", phase: "queued", attempts: 0, key: "customer-7" });
+  const queued = await job.status();
+  const constant = { key: "customer-7", message_id: job.id, submitted_at: queued.submitted_at };
+  assert.deepEqual(queued, { state: "pending", phase: "queued", attempts: 0, ...constant });
   await assert.rejects(job.result({ timeout: 0 }), WaitTimeoutError);
   let finish: (() => void) | undefined;
   work(async (message) => {
@@ -43,11 +45,76 @@ test("a job is submitted, shows its progress, and has its handler's return value
   });
   const elsewhere = (await new Client(endpoint, { token }).jobQueue(queue.name)).job(job.id);
   await until(async () => (await elsewhere.status()).progress);
-  assert.deepEqual(await elsewhere.status(), { state: "pending", phase: "running", attempts: 1, key: "customer-7", progress: { percent: 40 } });
+  const { started_at, ...running } = await elsewhere.status();
+  assert.deepEqual(running, { state: "pending", phase: "running", attempts: 1, progress: { percent: 40 }, ...constant });
   finish!();
   const result = await elsewhere.result();
   assert.deepEqual([result?.json(), result?.content_type], [{ seconds: 12, of: { video: 7 } }, "application/json"]);
   assert.deepEqual([await job.cancel(), (await queue.status()).succeeded, problems], [{ cancelled: false, state: "succeeded" }, 1, []]);
+  const { submitted_at, ended_at } = await job.status();
+  assert.ok([submitted_at, started_at, ended_at].every((time) => time instanceof Date));
+  assert.ok(submitted_at! <= started_at! && started_at! <= ended_at!);
+});
+
+test("a purged job is removed", async (t) => {
+  const { client, queue } = await setUpQueue(t);
+  const job = await queue.submit("job");
+  await client.purgeSubscription(queue.name, queue.subscription);
+  const { state, removal_reason, error } = await job.wait();
+  assert.deepEqual([state, removal_reason, error, await job.deadLetter()], ["removed", "purged", undefined, undefined]);
+  await assert.rejects(job.result(), (thrown) => thrown instanceof JobRemovedError && thrown.reason === "purged");
+});
+
+test("a failed job leads to its input and its stack trace", async (t) => {
+  const { queue, work } = await setUpQueue(t, { max_deliveries: 1 });
+  const content = randomBytes(2 << 20);
+  const [large, json] = [await queue.submit(content), await queue.submitJson({ video: 7 })];
+  assert.equal(await json.deadLetter(), undefined);
+  work(() => Promise.reject(new RangeError("no audio")));
+  const [{ dead_letter }] = await Promise.all([json.wait(), large.wait()]);
+  const letter = (await json.deadLetter())!;
+  assert.deepEqual([letter.json(), letter.jobId, letter.id, dead_letter?.moved_at instanceof Date], [{ video: 7 }, json.id, dead_letter?.id, true]);
+  assert.match(letter.headers["spillway-dead-letter-stack-trace"], /^RangeError: no audio\n +at /);
+  const lazy = (await large.deadLetter())!;
+  assert.throws(() => lazy.body, /has not been downloaded/);
+  assert.ok(content.equals((await large.deadLetter({ download: true }))!.body));
+});
+
+for (const [name, trigger] of [["a worker", undefined], ["a synchronous trigger", {}], ["an asynchronous trigger", ASYNC]] as const) {
+  test(`${name} knows a delayed and retried job by the ID of its submit, and may copy its headers`, async (t) => {
+    const { queue, work, attach, problems } = await setUpQueue(t, { max_deliveries: 1 });
+    const job = await queue.submit("parent", { delay: 0.001 });
+    const seen: Message[] = [];
+    const handler = async (message: Message): Promise<unknown> => {
+      if (message.text() === "child") return message.jobId;
+      if (seen.push(message) === 1) throw new Error("broken");
+      const { headers } = message;
+      return new Result((await queue.submit("child", { headers })).id, { headers });
+    };
+    await (trigger ? attach(handler, trigger) : work(handler));
+    assert.equal((await job.wait()).state, "dead_lettered");
+    assert.equal((problems.at(-1) as SpillwayError).details.id, job.id);
+    await job.retry();
+    const result = (await job.result())!;
+    assert.deepEqual([...seen, result].map(({ jobId }) => jobId), [job.id, job.id, job.id]);
+    assert.equal(new Set([job.id, ...seen.map(({ id }) => id)]).size, 3);
+    assert.equal((await job.status()).message_id, seen[1].id);
+    assert.equal((await queue.job(result.text()).result())?.text(), result.text());
+  });
+}
+
+const giveUp = (): Promise<void> => Promise.reject(new DeadLetter("broken"));
+
+test("the log names a job by its job ID, but any other message by its own", async (t) => {
+  const { client, queue, work } = await setUpQueue(t, { max_deliveries: 1 });
+  const logged = t.mock.method(console, "warn", () => {});
+  const job = await queue.submit("job", { delay: 0.001 });
+  work(giveUp, { warn: undefined });
+  const { topic, id } = (await job.wait()).dead_letter!;
+  await client.createSubscription(topic, "s", { start: "earliest" });
+  const consumer: Consumer = new Consumer(client, topic, "s", { handler: () => (consumer.stop(), giveUp()) });
+  await consumer.run();
+  assert.deepEqual(logged.mock.calls.flatMap((call) => /message (\S+) failed/.exec(call.arguments[0])?.[1] ?? []), [job.id, id]);
 });
 
 test("opening refuses what could drop or reorder jobs", async (t) => {

@@ -27,7 +27,7 @@ test("a job gets the consumer's message through its middleware, and costs a star
   });
   assert.deepEqual(await handler(await next(), remaining(900)), NO_FAILURES);
   const { id, created_at } = await client.getMessage(topic, (await sent).id!);
-  const fields = { id, key, body, headers: { ...headers, "spillway-hops": "1" }, dedup_id: undefined, attempt: 1, last_attempt: false, created_at };
+  const fields = { id, jobId: id, key, body, headers: { ...headers, "spillway-hops": "1" }, dedup_id: undefined, attempt: 1, last_attempt: false, created_at };
   assert.deepEqual(seen, ["middleware", { ...fields, topic, subscription: "s" }]);
   assert.deepEqual([requests.extend.length, requests.ack.length, requests.release.length], [1, 1, 0]);
   await drained();

@@ -46,7 +46,8 @@ test("a lookup has the state of its job, and reads the subscription once", async
   work();
   const jobs = await Promise.all(ids.map((id) => sender.waitForResult(topic, "s", id)));
   assert.deepEqual(jobs.map(({ state }) => state), ["succeeded", "finished", "dead_lettered"]);
-  assert.deepEqual([`${jobs[0].result?.body}`, jobs[0].job_id, jobs[1].result], ["GOOD", ids[0], undefined]);
+  assert.deepEqual([`${jobs[0].result?.body}`, jobs[0].message_id, jobs[1].result], ["GOOD", ids[0], undefined]);
+  assert.throws(() => Reflect.get(jobs[0], "job_id"), /is message_id/);
 });
 
 test("the large result of a delayed job is downloaded at once, or on demand", async (t) => {

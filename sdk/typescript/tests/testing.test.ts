@@ -21,6 +21,12 @@ test("makeMessage builds what a consumer passes to a handler", async () => {
   assert.equal(makeMessage().size, 0);
 });
 
+test("a message's job ID is its own ID, unless it has another", () => {
+  const messages = [makeMessage({ id: "m" }), makeMessage({ id: "m", jobId: "j" }), makeMessage({ id: "m", headers: { "spillway-job-id": "j" } })];
+  assert.deepEqual(messages.map(({ id, jobId }) => [id, jobId]), [["m", "m"], ["m", "j"], ["m", "j"]]);
+  assert.deepEqual(messages[1].headers, messages[2].headers);
+});
+
 test("runHandler returns the outcome of a third attempt", async () => {
   const [failure, reason] = [new RangeError("x"), "RangeError: x"];
   const cases: [unknown, RunOptions, Outcome][] = [

@@ -12,7 +12,7 @@ from ._handling.results import Result
 from ._jobs.job_handles import AsyncJob, CancelResult, Job, RetryResult
 from ._jobs.job_queues import AsyncJobQueue, AsyncWorker, JobQueue, Worker
 from ._jobs.jobs import JobReference
-from ._jobs.waiting import JobResult, JobStatus
+from ._jobs.waiting import JobDeadLetter, JobResult, JobStatus
 from ._reading.messages import AsyncLogReader, DroppedError, LogReader, RewoundError, aread, read
 from ._sending.batches import Sent
 from ._sending.delayed import DelayedMessage, EditResult
@@ -31,6 +31,7 @@ from .errors import (
     InvalidArgumentError,
     JobCancelledError,
     JobFailedError,
+    JobRemovedError,
     JobUnknownError,
     NotFoundError,
     SpillwayError,
@@ -72,9 +73,11 @@ __all__ = [
     "InvalidEventError",
     "Job",
     "JobCancelledError",
+    "JobDeadLetter",
     "JobFailedError",
     "JobQueue",
     "JobReference",
+    "JobRemovedError",
     "JobResult",
     "JobStatus",
     "JobUnknownError",

@@ -83,8 +83,17 @@ class JobCancelledError(ConflictError):
     """The job was cancelled, so it has no result."""
 
 
+class JobRemovedError(SpillwayError):
+    """The job has left its queue without an outcome."""
+
+    @property
+    def reason(self) -> str | None:
+        """`purged`, `skipped` by a seek, or `expired`, if that is known."""
+        return self.details.get("reason")
+
+
 class JobUnknownError(NotFoundError):
-    """The ID names no job of the queue, or the job's outcome is no longer known."""
+    """The ID names no job of the queue, or the job's outcome or result is no longer kept."""
 
 
 class TemporaryFolderError(OSError):
@@ -117,6 +126,7 @@ CODES: dict[type[SpillwayError], str] = {
     WaitTimeoutError: "wait_timeout",
     JobFailedError: "job_failed",
     JobCancelledError: JOB_CANCELLED,
+    JobRemovedError: "job_removed",
     JobUnknownError: "job_unknown",
 }
 INFRASTRUCTURE_CODES = ("http_error", "no_credentials", "bad_certificate")

@@ -13,7 +13,7 @@ from ._api.base import log
 from ._handling.cancellation import handled_message
 from ._handling.middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware
 from ._handling.outcomes import NotRunError, release_for
-from ._handling.received import PROGRESS_HEADER, Message
+from ._handling.received import JOB_ID_HEADER, PROGRESS_HEADER, Message
 from ._handling.results import NO_JSON, Result, result_of
 from ._runtime import run_blocking
 from ._values.encoding import encode_json, encode_progress, validate_headers, validate_key, validate_seconds, wrong_type
@@ -68,6 +68,7 @@ def make_message(
     attempt: int = 1,
     last_attempt: bool = False,
     id: str = "0000000000000000-0",
+    job_id: str | None = None,
     dedup_id: str | None = None,
     created_at: datetime | None = None,
     topic: str = "test",
@@ -85,9 +86,11 @@ def make_message(
         raise ValueError("attempt must be at least 1")
     validate_headers({} if headers is None else headers)
     checkpoint = {} if last_progress is None else {PROGRESS_HEADER: encode_progress(last_progress).decode()}
+    job = {} if job_id is None else {JOB_ID_HEADER: job_id}
+    validate_headers(job)
     entry = {
         "id": id,
-        "headers": (headers or {}) | checkpoint,
+        "headers": (headers or {}) | checkpoint | job,
         "dedup_id": dedup_id,
         "attempt": attempt,
         "last_attempt": last_attempt,

@@ -216,7 +216,7 @@ class Claims(Settler):
         if not error or not is_about_result(delivery, error):
             release = None
         elif error.code == RESULT_TOPIC_UNAVAILABLE:  # the consumer stops, through no fault of the message
-            log.warning("message %s is released because of a stop: %s", delivery.entry["id"], error)
+            log.warning("message %s is released because of a stop: %s", delivery.name, error)
             release = UNHANDLED
         else:
             release = self._on_refused(delivery, error)
@@ -285,7 +285,7 @@ class Claims(Settler):
         while self._in_grace and (is_excusing or self._grace_left() <= 0):
             (failed, release), *followers = self._in_grace.popleft().entries
             if is_excusing:
-                log.warning(EXCUSED_LATE, failed.entry["id"])
+                log.warning(EXCUSED_LATE, failed.name)
             decided += [(failed, release.excused() if is_excusing else release), *followers]
         return decided
 

@@ -425,7 +425,7 @@ class Dispatcher:
             return False
         if delivery.expires and self.claims.has_expired(delivery):
             # The message is released, because an ack would lose it if the server considers it still valid.
-            log.warning("message %s expired while it waited for a handler", delivery.entry["id"])
+            log.warning("message %s expired while it waited for a handler", delivery.name)
             return False
         return not self.stopping and not delivery.lost and time.monotonic() < delivery.claim_ends
 
@@ -464,7 +464,7 @@ class Dispatcher:
         return isolation.is_paused(self._member.family)
 
     async def _wait_until_alone(self, delivery: Delivery) -> bool:
-        log.warning(RUNS_ALONE, delivery.entry["id"], names_in(self._path))
+        log.warning(RUNS_ALONE, delivery.name, names_in(self._path))
         return await wait_until_alone(delivery, self.claims, self._may_start, self._client._warn)
 
     def _make_way(self, holder: Delivery) -> bool:
@@ -526,7 +526,7 @@ class Dispatcher:
     def _time_out(self, delivery: Delivery, overdue: float) -> None:
         """The handler keeps its slot and its claim until it returns, or its job would start again beside it."""
         if not delivery.timeout_error:
-            log.warning("the handler of message %s has exceeded its timeout", delivery.entry["id"])
+            log.warning("the handler of message %s has exceeded its timeout", delivery.name)
             delivery.is_to_blame = not self.claims.is_excusing
             delivery.timeout_error = TimeoutError(f"the handler exceeded its timeout of {self._settings.timeout:g} s")
         elif overdue >= min(OVERDUE_GRACE, self.claims.visibility_timeout):
@@ -588,5 +588,5 @@ class Dispatcher:
         hung = list(self._active.copy())
         flush_progress(hung)
         for delivery in hung:
-            log.warning("the handler of message %s has not returned, and is left running", delivery.entry["id"])
+            log.warning("the handler of message %s has not returned, and is left running", delivery.name)
             self.claims.lose(delivery)

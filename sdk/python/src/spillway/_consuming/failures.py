@@ -33,18 +33,17 @@ class Failures:
         self, delivery: Delivery, error: BaseException, *, is_alone: bool, is_excusing: bool, is_aborted: bool
     ) -> Decision:
         """Also logs why the message is not acknowledged."""
-        message_id = delivery.entry["id"]
         if isinstance(error, StoppedError):
             return Decision(UNHANDLED)
         if isinstance(error, StillRunningError):
-            log.warning(STILL_RUNNING, message_id)
+            log.warning(STILL_RUNNING, delivery.name)
             return Decision(Release(GIVE_BACK_DELAY))
         if isinstance(error, NotRunError) and not self.has_run_a_handler:  # every message would fail the same way
             return Decision(INTERRUPTED, error)
-        if trouble := self._folder.find(message_id, error, is_alone=is_alone):
+        if trouble := self._folder.find(delivery.entry["id"], error, is_alone=is_alone):
             if trouble.verdict == "unusable":
                 return Decision(INTERRUPTED, trouble)
-            log.warning("message %s is given back until other jobs have made room: %s", message_id, trouble)
+            log.warning("message %s is given back until other jobs have made room: %s", delivery.name, trouble)
             return Decision(Release(GIVE_BACK_DELAY))
         # The signal that has stopped the consumer may have killed the processes of its pool too.
         if not is_excusing and (broken := broken_pools(error)):
@@ -70,7 +69,7 @@ class Failures:
         if is_aborted and not delivery.timeout_error and not is_request(error):
             return INTERRUPTED if delivery.started_at else UNHANDLED
         if delivery.lost:
-            log.warning("message %s was abandoned, because its claim was lost", delivery.entry["id"])
+            log.warning("message %s was abandoned, because its claim was lost", delivery.name)
             return UNHANDLED
         is_excused = is_excusing and not delivery.is_to_blame
         return report_failure(delivery, error, self._path, self._backoff, self._stack_traces, is_excused=is_excused)
@@ -82,7 +81,7 @@ class Failures:
         """
         self._stop_starting()  # at once, because logging the failure takes time
         fatal = BrokenPoolError(
-            f"a pool of processes or threads is broken, as the handler of message {delivery.entry['id']} has found. "
+            f"a pool of processes or threads is broken, as the handler of message {delivery.name} has found. "
             "The consumer has stopped, because every further job would fail: restart it with a new pool"
         )
         fatal.__cause__ = error

@@ -95,7 +95,7 @@ class Settler:
             for delivery in refused:
                 error = errors.pop(delivery)
                 text = "message %s is retried after the backoff, because DeadLetter was refused: %s"
-                log.error(text, delivery.entry["id"], error)
+                log.error(text, delivery.name, error)
             errors |= self._settle("release", refused, release._replace(dead_letter=False).fields())
         log_failures("release", errors.values())
         return errors

@@ -57,7 +57,7 @@ async def call_handler(
         message._report = partial(report_progress, delivery, os.getpid())
     token = handled_message.set(message)
     try:
-        if scope := telemetry.processing(message):
+        if scope := telemetry.processing(message, delivery.name):
             with scope:
                 await invoke_in_time(delivery, message, invoke, new_encoder)
         else:
@@ -129,13 +129,13 @@ def report_failure(
     delivery: Delivery, error: BaseException, path: str, backoff: Backoff, stack_traces: bool, *, is_excused: bool
 ) -> Release:
     """Logs why a message of the subscription at `path` is not acknowledged, and returns how to release it."""
-    message_id, attempt = delivery.entry["id"], delivery.entry["attempt"]
+    name, attempt = delivery.name, delivery.entry["attempt"]
     if isinstance(error, DownloadUnavailableError):  # an outage must not dead-letter a good message
-        log.warning("message %s could not be downloaded, and is released uncounted: %s", message_id, error)
+        log.warning("message %s could not be downloaded, and is released uncounted: %s", name, error)
         return NOT_DOWNLOADED
     release = release_for(error, attempt, backoff.is_default, backoff.jitter)
     if release.postponed:
-        log.debug("message %s (%s) is postponed by %g s", message_id, names_in(path), release.delay)
+        log.debug("message %s (%s) is postponed by %g s", name, names_in(path), release.delay)
         return release
     trace = Trace.of(error)
     if stack_traces:
@@ -144,7 +144,7 @@ def report_failure(
         release = release.excused()
     outcome = release.describe(delivery.entry.get("last_attempt", False))
     text = "message %s (%s) failed in attempt %d: %s; %s"
-    arguments = message_id, names_in(path), attempt, release.reason, outcome
+    arguments = name, names_in(path), attempt, release.reason, outcome
     if isinstance(error, Retry | DeadLetter):
         log.warning(text, *arguments)
     elif trace.has_secrets:  # a log's formatter would render the exception itself, unmasked

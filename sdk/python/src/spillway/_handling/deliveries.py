@@ -10,13 +10,18 @@ from typing import TYPE_CHECKING, Protocol
 from .._bodies.downloads import RemoteBody
 from ..types import Json
 from .cancellation import Cancellation
-from .received import Message
+from .received import Message, job_id_of
 
 if TYPE_CHECKING:
     from .results import EncodedResult, ResultEncoder
 
 OVERDUE_GRACE = 5  # how long a cancelled handler may take to return, before it counts as hung
 RESULTS, JOBS, CANCEL_POLL = "results", "jobs", "cancel-poll"  # the features that the server announces
+
+
+def name_of(entry: Json, features: frozenset[str]) -> str:
+    """Returns the ID for logs and traces. Outside a job queue, a job's ID may name a message of another topic."""
+    return job_id_of(entry) if JOBS in features else str(entry["id"])
 
 
 class Reports(Protocol):
@@ -59,6 +64,10 @@ class Delivery:
     task: asyncio.Task[None] | None = None  # the task that runs the handler, with asyncio
     encoder: ResultEncoder | None = None  # set once the handler has returned a Result
     result: EncodedResult | None = None
+
+    @property
+    def name(self) -> str:
+        return name_of(self.entry, self.features)
 
     @property
     def runs_alone(self) -> bool:

@@ -110,7 +110,7 @@ class Isolation:
         with self._lock:
             turn.has_started = self.has_turn(delivery)
         if turn.has_started:
-            warn(NOT_ISOLATED % (delivery.entry["id"], UNRELATED_LIMIT))
+            warn(NOT_ISOLATED % (delivery.name, UNRELATED_LIMIT))
         return turn.has_started
 
     def start(self, delivery: Delivery) -> bool:

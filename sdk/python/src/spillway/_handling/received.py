@@ -29,6 +29,7 @@ from .cancellation import Cancellation, Stopping
 Content = bytes | Spool | RemoteBody  # the last has not been downloaded
 PROCESS_LOCAL = ("_cancelled", "_stopping", "_job", "_origin", "_remote", "_path", "_path_lock", "_remove_path")
 PROGRESS_HEADER = "spillway-progress"
+JOB_ID_HEADER = "spillway-job-id"
 NO_PROGRESS = "progress works only in the handler of a job queue"
 OTHER_PROCESS = (
     "progress works only in the handler's own process: pass message.job_reference() to the other process, and call "
@@ -86,6 +87,9 @@ class Message:
         self._content = content
         self._receipt: str | None = entry.get("receipt")
         self.id: str = entry["id"]
+        self.job_id = job_id_of(entry)
+        """The ID that the job's submit returned, which a delay and a retry keep. In a result or a dead letter, it is
+        that of its job."""
         self.key = bytes_of(entry, "key") if "key" in entry or "key_base64" in entry else b""
         self.size = content.size if isinstance(content, RemoteBody) else len(content)
         self.headers: dict[str, str] = entry.get("headers", {})
@@ -99,7 +103,8 @@ class Message:
 
     def __repr__(self) -> str:
         """Leaves out the body, the key and the headers, because a repr often reaches a log."""
-        return f"Message(id={self.id!r}, size={self.size}, attempt={self.attempt})"
+        job = "" if self.job_id == self.id else f", job_id={self.job_id!r}"
+        return f"Message(id={self.id!r}{job}, size={self.size}, attempt={self.attempt})"
 
     def _raise_if_timed_out(self) -> None:
         if self._timeout_error:
@@ -328,6 +333,10 @@ class Message:
 async def perform[T](remote: RemoteBody, function: Callable[[Transfer], T], wait_for: Wait) -> T:
     transfer = remote.new_transfer()
     return await transfer.perform(partial(function, transfer), wait_for)
+
+
+def job_id_of(entry: Json) -> str:
+    return str(entry.get("headers", {}).get(JOB_ID_HEADER) or entry["id"])
 
 
 def remote_body(origin: Origin, entry: Json) -> RemoteBody | None:

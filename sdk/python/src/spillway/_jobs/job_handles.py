@@ -7,9 +7,10 @@ from datetime import timedelta
 
 from .._api.base import BaseClient, escape, route
 from .._api.changes import change
-from .._handling.received import Message
+from .._bodies.downloads import Origin
+from .._handling.received import Message, receive
 from .._runtime import run_blocking
-from ..errors import JOB_CANCELLED, JobUnknownError, SpillwayError, api_error
+from ..errors import JOB_CANCELLED, JobUnknownError, NotFoundError, SpillwayError, api_error
 from ..types import Json
 from .waiting import JobStatus, Lookup, Results, job_status, wait_for_status
 
@@ -64,14 +65,28 @@ class BaseJob:
         name, subscription, results = self._queue["name"], self._queue["subscription"], self._queue.get("result_topic")
         with reporting_unknown():
             job = await Lookup(self._client, Results(name, subscription, results), self.id, download).wait(timeout)
-        if job.result or (job.state == "finished" and not job.detail):
+        if job.result or (job.state == "succeeded" and not job.detail):
             return job.result
         if job.state == "dead_lettered":
             details = {"reason": job.error or "", "attempts": job.attempts}
             raise self._error("job_failed", f"has failed: {job.error or 'the reason is unknown'}", details)
         if job.state == "cancelled":
             raise self._error(JOB_CANCELLED, "was cancelled", {})
+        if job.state == "removed":
+            why = job.removal_reason or job.detail or "the reason is unknown"
+            raise self._error("job_removed", f"was removed: {why}", {"reason": job.removal_reason})
+        if job.state == "succeeded":
+            raise self._error("job_unknown", f"has succeeded, but its result is gone: {job.detail}", {})
         raise self._error("job_unknown", f"has ended, but its outcome is unknown: {job.detail or job.state}", {})
+
+    async def _dead_letter(self, download: bool) -> Message | None:
+        if not (letter := (await self._status()).dead_letter):
+            return None
+        try:
+            entry = await self._client._call("GET", f"{route(letter.topic)}/messages/{escape('message', letter.id)}")
+        except NotFoundError:
+            return None
+        return await receive(Origin(self._client, letter.topic), entry, lazy=not download)
 
     def _error(self, code: str, text: str, details: Json) -> SpillwayError:
         message = f"job {self.id} of queue {self._queue['name']!r} {text}"
@@ -89,7 +104,7 @@ class BaseJob:
 
 
 class Job(BaseJob):
-    """A job of a JobQueue. Its methods raise JobUnknownError if the ID names no job of the queue."""
+    """A job of a JobQueue. Its methods raise JobUnknownError if the queue does not know the ID, or no longer."""
 
     def status(self) -> JobStatus:
         """Returns how the job is doing."""
@@ -102,10 +117,18 @@ class Job(BaseJob):
     def result(self, timeout: Timeout = None, *, download: bool = False) -> Message | None:
         """Waits for the job's end, also through outages. Returns its result, or None if the handler has returned none.
 
-        It raises JobFailedError, JobCancelledError, JobUnknownError if the outcome is no longer kept, or
-        WaitTimeoutError. A large result is downloaded when it is read, or at once with `download`.
+        It raises JobFailedError, JobCancelledError, JobRemovedError, JobUnknownError if the outcome or the result is no
+        longer kept, or WaitTimeoutError. A large result is downloaded when it is read, or at once with `download`.
         """
         return run_blocking(self._result(timeout, download))
+
+    def dead_letter(self, *, download: bool = False) -> Message | None:
+        """Returns the dead letter of a failed job. Its body is the input, which is downloaded as a result is.
+
+        The stack trace is in the header `spillway-dead-letter-stack-trace`. It returns None if the job has not failed,
+        if the dead letter is gone, or if the caller may not see the dead-letter topic.
+        """
+        return run_blocking(self._dead_letter(download))
 
     def cancel(self) -> CancelResult:
         """Cancels the job, so that it never starts or its handler is told to stop. It then gets no result."""
@@ -133,6 +156,10 @@ class AsyncJob(BaseJob):
     async def result(self, timeout: Timeout = None, *, download: bool = False) -> Message | None:
         """Works like `Job.result`. Read a large result with `aopen`, `apath` or `asave`, or pass `download`."""
         return await self._result(timeout, download)
+
+    async def dead_letter(self, *, download: bool = False) -> Message | None:
+        """Works like `Job.dead_letter`. Read a large input with `aopen`, `apath` or `asave`, or pass `download`."""
+        return await self._dead_letter(download)
 
     async def cancel(self) -> CancelResult:
         """Works like `Job.cancel`."""

@@ -27,6 +27,15 @@ from .waiter import Get, attempt_timeout, timeout_error, validate_timeout, wait_
 OUTDATED_CODES = ("result_lookup_disabled", "topic_not_found")  # the subscription may have another result topic by now
 
 
+@dataclass(frozen=True)
+class JobDeadLetter:
+    """Where a failed job's dead letter was stored. It may have been removed since."""
+
+    topic: str
+    id: str
+    moved_at: datetime
+
+
 @dataclass(frozen=True, kw_only=True)
 class JobDetails:
     """What a lookup says about a job besides its outcome."""
@@ -43,6 +52,15 @@ class JobDetails:
     """The job's key. It is bytes only if it is not UTF-8."""
     due_at: datetime | None = None
     """When a job that is delayed or retrying can start."""
+    submitted_at: datetime | None = None
+    started_at: datetime | None = None
+    """When the running attempt began, in a job queue."""
+    ended_at: datetime | None = None
+    """When the job succeeded, failed or was cancelled."""
+    removal_reason: str | None = None
+    """Why a job is `removed`, if that is known: `purged`, `skipped` by a seek, or `expired`."""
+    dead_letter: JobDeadLetter | None = None
+    """Of a failed job in a job queue, if the caller may see the dead-letter topic."""
 
 
 @dataclass(frozen=True)
@@ -50,9 +68,11 @@ class JobStatus(JobDetails):
     """How a job is doing."""
 
     state: str
-    """`pending`, `succeeded`, `dead_lettered`, `cancelled`, or `finished` if it has ended and has no result."""
+    """`pending`, `succeeded`, `dead_lettered`, `cancelled` or `removed`. A job succeeds with or without a result."""
     detail: str | None = None
-    """Why the outcome of a finished job is unknown. Without it, the handler has returned no result."""
+    """What has happened to a removed job, for people."""
+    message_id: str | None = None
+    """The ID of the job's current message. A delayed job has none until it is due, and a retry changes it."""
 
 
 @dataclass(frozen=True)
@@ -60,13 +80,13 @@ class JobResult(JobDetails):
     """What has become of a job."""
 
     state: str
-    """As in JobStatus."""
+    """As in JobStatus. Outside a job queue, it is `finished` if the job has ended and no result can be found."""
     result: Message | None = None
-    """The message in the result topic, if the job has succeeded."""
-    job_id: str | None = None
-    """The job's ID in its topic. A delayed job has none until it is due."""
+    """The message in the result topic, if the job has one."""
+    message_id: str | None = None
+    """As in JobStatus."""
     detail: str | None = None
-    """Why a finished job has no result."""
+    """Why a job that has ended has no result. A job that has succeeded without one has no detail."""
 
 
 class Results(NamedTuple):
@@ -144,25 +164,29 @@ class Lookup:
         if entry := response.get("result"):
             lookup = self.results.path(result_topic, escape("message", self.id))
             message = await receive(Origin(self.client, result_topic, lookup=lookup), entry, lazy=not self.download)
-        return JobResult(
-            response["state"], message, response.get("job_id"), response.get("detail"), **details(response)
-        )
+        return JobResult(response["state"], message, **details(response))
 
 
 def job_status(response: Json) -> JobStatus:
-    return JobStatus(response["state"], response.get("detail"), **details(response))
+    return JobStatus(response["state"], **details(response))
 
 
 def details(response: Json) -> Json:
-    """Returns the fields of JobDetails."""
+    """Returns the fields that JobStatus and JobResult share."""
+    is_removed, letter = response["state"] == "removed", response.get("dead_letter")
+    times = ("due_at", "submitted_at", "started_at", "ended_at")
     return {
         "phase": response.get("phase"),
         "progress": response.get("progress"),
         "attempts": response.get("attempts", 0),
-        "error": response.get("reason"),
+        "error": None if is_removed else response.get("reason"),
+        "removal_reason": response.get("reason") if is_removed else None,
         "key": response.get("key") or bytes_of(response, "key") or None,
-        "due_at": datetime.fromisoformat(response["due_at"]) if "due_at" in response else None,
-    }
+        "detail": response.get("detail"),
+        "message_id": response.get("message_id"),
+        "dead_letter": letter
+        and JobDeadLetter(letter["topic"], letter["id"], datetime.fromisoformat(letter["moved_at"])),
+    } | {name: datetime.fromisoformat(response[name]) for name in times if name in response}
 
 
 async def wait_for_status(client: BaseClient, queue: str, id: str, timeout: float | timedelta | None) -> JobStatus:

@@ -56,19 +56,19 @@ class Telemetry:
             if count:
                 meters.consumed.add(count, attributes)
 
-    def processing(self, message: Message) -> AbstractContextManager[None] | None:
+    def processing(self, message: Message, name: str) -> AbstractContextManager[None] | None:
         """Returns a scope in which the message's context is the current one, or None if there is nothing to report."""
         active = tracer()
         if not active and not self._instruments and "traceparent" not in message.headers:
             return None
-        return self._process_scope(active, message)
+        return self._process_scope(active, message, name)
 
     @contextmanager
-    def _process_scope(self, active: Tracer | None, message: Message) -> Iterator[None]:
+    def _process_scope(self, active: Tracer | None, message: Message, name: str) -> Iterator[None]:
         token = handled.set(message.headers)
         started, failure = time.monotonic(), None
         try:
-            with self._process_span(active, message) if active else nullcontext():
+            with self._process_span(active, message, name) if active else nullcontext():
                 yield
         except BaseException as error:
             failure = error if is_failure(error) and not message.job_cancelled else None
@@ -82,12 +82,12 @@ class Telemetry:
                 meters.process_duration.record(time.monotonic() - started, attributes)
 
     @contextmanager
-    def _process_span(self, active: Tracer, message: Message) -> Iterator[None]:
+    def _process_span(self, active: Tracer, message: Message, name: str) -> Iterator[None]:
         from opentelemetry.context import Context, attach, detach
         from opentelemetry.trace import SpanKind, set_span_in_context
 
         parent = propagator().extract(message.headers, Context())
-        attributes = self._attributes("process") | {"messaging.message.id": message.id}
+        attributes = self._attributes("process") | {"messaging.message.id": name}
         span = active.start_span(f"process {self._topic}", parent, SpanKind.CONSUMER, attributes, links_to([parent]))
         token = attach(set_span_in_context(span, parent))  # the parent's context has the baggage
         try:
@@ -114,7 +114,7 @@ class Telemetry:
 
         attributes = self._attributes(action)
         if len(deliveries) == 1:
-            attributes["messaging.message.id"] = deliveries[0].entry["id"]
+            attributes["messaging.message.id"] = deliveries[0].name
         else:
             attributes["messaging.batch.message_count"] = len(deliveries)
         extract = propagator().extract

@@ -42,7 +42,7 @@ class BatchRun:
         self._report_blocked = blocked_reporter(records[0])
 
     async def wait_until_alone(self, holder: Delivery) -> None:
-        log.warning(RUNS_ALONE, holder.entry["id"], names_in(path_of(self._calls[0].record)))
+        log.warning(RUNS_ALONE, holder.name, names_in(path_of(self._calls[0].record)))
         ends = time.monotonic() + BATCH_ISOLATION_WAIT
         while not isolation.try_start(holder, self._target._view._warn):
             if time.monotonic() >= ends or not isolation.has_turn(holder):  # a batch cannot be given back
@@ -99,7 +99,7 @@ class BatchRun:
                     grace_ends = time.monotonic() + failure_grace
         if excusable and await self._stops_by(grace_ends):
             for delivery in excusable:
-                log.warning("message %s has failed, but %s", delivery.entry["id"], EXCUSED)
+                log.warning("message %s has failed, but %s", delivery.name, EXCUSED)
                 releases[delivery] = releases[delivery].excused()
         response = {
             "batchItemFailures": [{"itemIdentifier": delivery.entry["id"]} for delivery in failed],

@@ -131,16 +131,16 @@ class Target:
 
     def _release_after(self, call: HandlerCall, error: BaseException) -> Release:
         """Reports a failure. A target cannot end, so it gives a job back for as long as its own trouble lasts."""
-        delivery, message_id = call.delivery, call.delivery.entry["id"]
+        delivery, name = call.delivery, call.delivery.name
         if isinstance(error, StillRunningError):
-            log.warning(STILL_RUNNING, message_id)
+            log.warning(STILL_RUNNING, name)
             return Release(GIVE_BACK_DELAY)
-        cause: BaseException | None = self._folder.find(message_id, error, is_alone=not self._running)
+        cause: BaseException | None = self._folder.find(delivery.entry["id"], error, is_alone=not self._running)
         if not cause and (broken := broken_pools(error)) and broke_before(broken, delivery):
             cause = broken[0]
         if cause:
             reason = reason_of(cause)
-            log.error("message %s is given back uncounted, because this process cannot run it: %s", message_id, reason)
+            log.error("message %s is given back uncounted, because this process cannot run it: %s", name, reason)
             return Release(GIVE_BACK_DELAY, reason, is_excused=True)
         is_excused = bool(self._stopping) and not delivery.is_to_blame
         # The server has a default backoff for triggers.
@@ -180,7 +180,7 @@ class JobRun:
         offered = JobReference(record.topic, record.subscription, entry["receipt"])
         started = start_job(self._target._view, offered, record.job_timeout, "reference" in entry, retry_until)
         if not started:
-            log.info("message %s is skipped, because its event is a duplicate or late", entry["id"])
+            log.info("message %s is skipped, because its event is a duplicate or late", self._call.delivery.name)
             return False
         self._call.job, fields = started
         self._call.job.on_cancelled = self._call.cancel_job
@@ -194,7 +194,7 @@ class JobRun:
         """Extends the claim meanwhile. After a stop or the end of the claim, `run` does not call the handler."""
         job, delivery, timeout = self._call.job, self._call.delivery, self._record.job_timeout
         assert job and timeout
-        log.warning(RUNS_ALONE, delivery.entry["id"], names_in(path_of(self._record)))
+        log.warning(RUNS_ALONE, delivery.name, names_in(path_of(self._record)))
         started = extended_at = time.monotonic()
         while not isolation.try_start(delivery, self._target._view._warn):
             self.has_lost_turn = not isolation.has_turn(delivery)
@@ -272,7 +272,7 @@ class JobRun:
     def abandon(self, error: BaseException) -> None:
         """Releases the job of a cancelled handler that has not returned, because the process is about to end."""
         if self._call.delivery.message:
-            log.warning("the handler of message %s has not returned, and is left running", self._record.entry["id"])
+            log.warning("the handler of message %s has not returned, and is left running", self._call.delivery.name)
         self.finish(self._call.delivery.timeout_error or error)
 
     def finish(self, error: BaseException | None) -> SpillwayError | None:
@@ -288,7 +288,7 @@ class JobRun:
         job, delivery = self._call.job, self._call.delivery
         assert job
         if job.lost:
-            log.warning("message %s was abandoned, because its claim was lost", delivery.entry["id"])
+            log.warning("message %s was abandoned, because its claim was lost", delivery.name)
             return None
         if error is None and job.handed_off:
             flush_progress([delivery], self._deadline.ends)
@@ -313,7 +313,7 @@ class JobRun:
             self._keep_claim(error)
             delay = error.retry_after + next(delays)
             if time.monotonic() + delay >= self._deadline.cancel_at or self._stopped.wait(delay):
-                log.warning("message %s is released without using up an attempt: %s", delivery.entry["id"], error)
+                log.warning("message %s is released without using up an attempt: %s", delivery.name, error)
                 return settler.send_releases([(delivery, UNHANDLED)]).get(delivery)
         if error and is_refusal(error):
             path, is_excused = path_of(self._record), bool(self._target._stopping)

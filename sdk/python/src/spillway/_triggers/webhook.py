@@ -18,7 +18,7 @@ from typing import Protocol
 from .._api.base import log
 from .._consuming.claims import EXCUSE_INTERVAL
 from .._consuming.supervisor import CANCEL_GRACE, STOP_TIMEOUT
-from .._handling.deliveries import Delivery
+from .._handling.deliveries import Delivery, name_of
 from .._handling.isolation import Member, isolation
 from .._handling.workers import StoppedError
 from .._runtime import Work, in_thread, run_blocking, start_or_call, start_thread, wait_in_loop
@@ -208,7 +208,7 @@ class Webhook(Target):
                 self._remove(job)
         except Exception as cause:
             error = as_spillway_error(cause)
-            log.warning("the job of message %s could not be started: %s", record.entry["id"], error)
+            log.warning("the job of message %s could not be started: %s", name_of(record.entry, record.features), error)
             self._finish(job, StoppedError())
             return error_response(503, f"the job could not be started: {error}")
         return json_response(202, {})
