@@ -22,6 +22,9 @@ export const deadLetterHeader = {
 /** The headers with which a result names its job. */
 export const resultHeader = { topic: "spillway-result-source-topic", id: "spillway-result-source-id" };
 
+/** The header with which a result or a dead letter gives the ID of its job. */
+export const jobIdHeader = "spillway-job-id";
+
 /** Lists show only the beginning of each body. */
 const preview = { body_bytes: 200, limit: 50 };
 

@@ -3,7 +3,7 @@ import { CancelJobButton, RetryJobButton } from "../actions/jobs";
 import * as api from "../api/routes";
 import type { JobQueue, JobResult } from "../api/types";
 import { interval, usePolling } from "../lib/polling";
-import { jobQueueHref } from "../lib/router";
+import { jobQueueHref, topicHref } from "../lib/router";
 import { can } from "../lib/session";
 import { Badge, type Tone } from "../ui/controls";
 import { Async, Empty, Facts } from "../ui/layout";
@@ -20,12 +20,13 @@ const states: Record<string, [string, Tone]> = {
   succeeded: ["Succeeded", "ok"],
   dead_lettered: ["Failed", "error"],
   cancelled: ["Cancelled", "neutral"],
-  finished: ["Ended", "neutral"],
+  removed: ["Removed", "warning"],
 };
 
-function JobBadge({ job: { state, phase, detail } }: { job: JobResult }) {
-  // Without a detail, a finished job has succeeded and has no result.
-  const [label, tone] = states[state === "finished" && !detail ? "succeeded" : (phase ?? state)] ?? ["Pending", "neutral"];
+const removalReasons: Record<string, string> = { purged: "Purged", skipped: "Skipped by a seek", expired: "Expired" };
+
+function JobBadge({ job: { state, phase } }: { job: JobResult }) {
+  const [label, tone] = states[phase ?? state] ?? ["Pending", "neutral"];
   return <Badge tone={tone}>{label}</Badge>;
 }
 
@@ -57,10 +58,14 @@ export function JobDetail({ queue, id }: { queue: JobQueue; id: string }) {
               <JobBadge job={job} />
               <div class="row">
                 {can("getMessage", queue.name) && (
-                  <a class="button small" href={jobQueueHref(queue.name, job.job_id ? "messages" : "delayed", { id: job.job_id ?? id })}>
+                  <a
+                    class="button small"
+                    href={jobQueueHref(queue.name, job.message_id ? "messages" : "delayed", { id: job.message_id ?? id })}
+                  >
                     Show body
                   </a>
                 )}
+                {job.dead_letter && <DeadLetterLink queue={queue} letter={job.dead_letter} />}
                 {job.state === "pending" && <CancelJobButton queue={queue.name} id={id} />}
                 {job.state === "dead_lettered" && queue.state === "open" && <RetryJobButton queue={queue.name} id={id} />}
               </div>
@@ -69,12 +74,13 @@ export function JobDetail({ queue, id }: { queue: JobQueue; id: string }) {
               facts={{
                 Key: <Key of={job} />,
                 Attempts: job.attempts,
+                Submitted: job.submitted_at && <Time value={job.submitted_at} absolute />,
+                Started: job.started_at && <Time value={job.started_at} absolute />,
+                Ended: job.ended_at && <Time value={job.ended_at} absolute />,
                 Due: job.due_at && <Time value={job.due_at} />,
-                Progress: job.progress !== undefined && job.state !== "succeeded" && job.state !== "finished" && (
-                  <ReportedProgress value={job.progress} />
-                ),
-                "Last failure": job.reason && <Code value={job.reason} />,
-                Result: job.state === "finished" && <Text value={job.detail ?? "None"} />,
+                Progress: job.progress !== undefined && job.state !== "succeeded" && <ReportedProgress value={job.progress} />,
+                "Last failure": job.state !== "removed" && job.reason && <Code value={job.reason} />,
+                Reason: job.state === "removed" && <Text value={removalReasons[job.reason ?? ""] ?? job.detail ?? "Unknown"} />,
               }}
             />
             {job.state === "succeeded" && queue.result_topic && can("getResult", queue.result_topic) && (
@@ -87,13 +93,28 @@ export function JobDetail({ queue, id }: { queue: JobQueue; id: string }) {
   );
 }
 
+/** The tab of a retried backfill lists only the failures of its latest retry. */
+function DeadLetterLink({ queue, letter: { topic, id } }: { queue: JobQueue; letter: NonNullable<JobResult["dead_letter"]> }) {
+  if (!can("getMessage", topic)) return null;
+  const isListed = topic === (queue.failures?.topic ?? queue.dead_letter_topic);
+  return (
+    <a class="button small" href={isListed ? jobQueueHref(queue.name, "dead-letters", { id }) : topicHref(topic, "messages", { id })}>
+      Show dead letter
+    </a>
+  );
+}
+
 function Result({ queue, topic, id }: { queue: JobQueue; topic: string; id: string }) {
   const query = { topic: queue.name, subscription: queue.subscription, body_bytes: shownBodyBytes };
   const loaded = usePolling([topic, id], () => api.getResult(topic, id, query), interval.never);
   return (
     <Async of={loaded}>
-      {({ result }) =>
-        result ? <MessageBody label="Result" topic={topic} message={result} /> : <p class="muted">The result is no longer stored.</p>
+      {({ result, detail }) =>
+        result ? (
+          <MessageBody label="Result" topic={topic} message={result} />
+        ) : (
+          <p class="muted">{detail ? "The result is no longer stored." : "The job has no result."}</p>
+        )
       }
     </Async>
   );

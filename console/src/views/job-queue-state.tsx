@@ -15,7 +15,7 @@ const states: Record<string, [label: string, tone: Tone, meaning?: string]> = {
   running: ["Running", "info"],
   finished: ["Finished", "ok"],
   cancelling: ["Cancelling", "warning", "The backfill is being cancelled."],
-  cancelled: ["Cancelled", "neutral", "The backfill was cancelled. Its remaining jobs did not run, and count as removed."],
+  cancelled: ["Cancelled", "neutral", "The backfill was cancelled. Its remaining jobs did not run, and count as cancelled."],
   removing: ["Removing", "warning", "The backfill is being removed."],
   subscription_deleted: ["Subscription deleted", "error", "It is no longer known which jobs have finished."],
 };
@@ -92,7 +92,7 @@ function throughput(perSecond: number): string {
 
 /** The progress of a queue whose number of jobs is known. */
 function Course({ queue }: { queue: JobQueue }) {
-  // The jobs that a cancel has removed are no progress.
+  // The jobs that a cancel has ended are no progress.
   const done = queue.state.startsWith("cancel") ? queue.succeeded + queue.dead_lettered : ended(queue);
   return (
     <Card title="Progress">

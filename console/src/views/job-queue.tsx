@@ -103,7 +103,7 @@ function Status({ queue, workers }: Props) {
         </section>
       )}
       <WithPanel panel={(id) => <JobDetail key={id} queue={queue} id={id} />}>
-        {workers && can("listPending", queue.name) && <PendingJobs subscription={workers} />}
+        {workers && can("listPending", queue.name) && <PendingJobs queue={queue} subscription={workers} />}
       </WithPanel>
       {problems.filter((problem) => !isHarm(problem)).map(explain)}
       {workers && !queue.ended_at && <Consumers title="Workers" status={workers.status} />}

@@ -87,9 +87,17 @@ function JobLink({ topic, id, message: { headers = {} } }: { topic: string; id: 
           headers[api.resultHeader.topic] ?? headers[api.deadLetterHeader.topic],
           headers[api.resultHeader.id] ?? headers[api.deadLetterHeader.id],
         ];
-  if (kind !== "job-queues" || !source || !job || !can("getJob", source)) return null;
+  const isShown = kind === "job-queues" && source && job && can("getJob", source);
+  // A stored job may have copied the header from another job, and a backfill's retry finds its jobs only by their messages.
+  const named = topic === queue ? undefined : headers[api.jobIdHeader];
+  const isNamed = usePolling(
+    [source, job, named],
+    async () => Boolean(isShown && named && named !== job && can("getJobQueue", source) && !(await api.getJobQueue(source)).retry_of),
+    interval.never,
+  ).data;
+  if (!isShown) return null;
   return (
-    <a class="button small" href={jobQueueHref(source, "", { id: job })}>
+    <a class="button small" href={jobQueueHref(source, "", { id: isNamed ? named : job })}>
       Show job
     </a>
   );

@@ -1,6 +1,6 @@
 // A list of messages that grows page by page, for stored messages, delayed messages and dead letters.
 import type { ComponentChildren } from "preact";
-import { deadLetterHeader } from "../api/routes";
+import { deadLetterHeader, jobIdHeader } from "../api/routes";
 import type { Message, MessageList } from "../api/types";
 import { count, plural } from "../lib/format";
 import { idOf, type Pages } from "../lib/pages";
@@ -24,12 +24,15 @@ interface Props {
 }
 
 export function MessageTable({ pages, empty, kind, searching, live, checkbox }: Props) {
-  const selected = useRoute().query.id;
+  const { path, query } = useRoute();
+  const selected = query.id;
+  // A stored job may have copied the header from another job. In a result or a dead letter, the server has set it.
+  const byJob = path[0] === "job-queues" && ["results", "dead-letters"].includes(path[2] ?? "");
   const link = (message: Message) => (
     <>
       {checkbox?.(message)}
       <a class="id row-link" href={withQuery({ id: idOf(message) })} title={message.key && `Key: ${tooltip(message.key)}`}>
-        {idOf(message)}
+        {(byJob && message.headers?.[jobIdHeader]) || idOf(message)}
       </a>
     </>
   );
@@ -53,7 +56,7 @@ export function MessageTable({ pages, empty, kind, searching, live, checkbox }: 
               rowKey={idOf}
               selected={selected}
               columns={[
-                { label: "ID", cell: link },
+                { label: byJob ? "Job" : "ID", cell: link },
                 {
                   label: kind === "delayed" ? "Due" : "Time",
                   kind: selected && kind !== "delayed" ? "optional" : undefined,

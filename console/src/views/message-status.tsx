@@ -52,7 +52,7 @@ function Status({ topic, name, id }: { topic: string; name: string; id: string }
   );
 }
 
-function Outcome({ status: { outcome, dead_letter } }: { status: MessageStatus }) {
+function Outcome({ status: { outcome, outcome_detail, dead_letter } }: { status: MessageStatus }) {
   return (
     <>
       <Badge>Finished</Badge>
@@ -60,7 +60,8 @@ function Outcome({ status: { outcome, dead_letter } }: { status: MessageStatus }
         {outcome === "acknowledged" && "acknowledged by a consumer, or by an operator's skip"}
         {outcome === "dead_lettered" && "dead-lettered"}
         {outcome === "cancelled" && "cancelled"}
-        {!["acknowledged", "dead_lettered", "cancelled"].includes(outcome ?? "") &&
+        {outcome === "removed" && `removed${outcome_detail ? `: ${outcome_detail}` : ""}`}
+        {!["acknowledged", "dead_lettered", "cancelled", "removed"].includes(outcome ?? "") &&
           "unknown whether acknowledged, skipped or dead-lettered"}
         {dead_letter && (
           <>

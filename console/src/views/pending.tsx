@@ -2,7 +2,7 @@
 import { CancelJobButton } from "../actions/jobs";
 import { PendingButtons } from "../actions/pending";
 import * as api from "../api/routes";
-import type { PendingState, Subscription } from "../api/types";
+import type { JobQueue, PendingMessage, PendingState, Subscription } from "../api/types";
 import { usePolling } from "../lib/polling";
 import { useRoute, withQuery } from "../lib/router";
 import { can } from "../lib/session";
@@ -100,13 +100,15 @@ export function Pending({ subscription }: { subscription: Subscription }) {
 }
 
 /** The same list for a job queue. It shows one state at a time, which leaves room for the progress. */
-export function PendingJobs({ subscription }: { subscription: Subscription }) {
+export function PendingJobs({ queue, subscription }: { queue: JobQueue; subscription: Subscription }) {
   const { topic, status } = subscription;
   const { query } = useRoute();
   const running = query.state !== "waiting";
   const state = running ? "in_flight" : "waiting";
   const loaded = usePending(subscription, state);
   const readable = can("getJob", topic);
+  // A backfill's retry finds its jobs only by their messages.
+  const lookupId = (job: PendingMessage) => (queue.retry_of ? job.id : (job.job_id ?? job.id));
   const detail = query.id ? "optional" : undefined;
   const tools = (
     <>
@@ -131,18 +133,18 @@ export function PendingJobs({ subscription }: { subscription: Subscription }) {
               <Table
                 label={title}
                 rows={messages}
-                rowKey={(job) => job.id}
+                rowKey={lookupId}
                 selected={query.id}
                 columns={[
                   {
                     label: "Job",
-                    cell: ({ id }) =>
+                    cell: (job) =>
                       readable ? (
-                        <a class="id" href={withQuery({ id })}>
-                          {id}
+                        <a class="id" href={withQuery({ id: lookupId(job) })}>
+                          {job.job_id ?? job.id}
                         </a>
                       ) : (
-                        <Code value={id} />
+                        <Code value={job.job_id ?? job.id} />
                       ),
                   },
                   readable && { label: "Key", kind: "short", cell: (job) => <Key of={job} /> },
@@ -166,7 +168,7 @@ export function PendingJobs({ subscription }: { subscription: Subscription }) {
                     cell: (job) => (
                       <>
                         {!query.id && <PendingButtons subscription={subscription} message={job} without="skip" />}
-                        <CancelJobButton queue={topic} id={job.id} inRow />
+                        <CancelJobButton queue={topic} id={lookupId(job)} inRow />
                       </>
                     ),
                   },

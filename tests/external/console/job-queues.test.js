@@ -116,6 +116,46 @@ test("job queue: a failed job is found under its failures, and retried", async (
   await visit(page, "topics/reports.results", "View its job queue");
 });
 
+test("job queue: a delayed job keeps its ID in the lists, and leads to its dead letter", async (t, open) => {
+  const { server, page, status } = await start(t, open, "mails");
+  await server.shell("spillway job-queue create mails");
+  const [id] = await server.produce("mails", [{ body: "welcome", delay: 0.001 }]);
+  await eventually(async () => assert((await server.api("GET", `topics/mails/jobs/${id}`)).message_id));
+  const [{ receipt }] = await server.claim("mails", 1);
+  await visit(page, "job-queues/mails", "Running jobs");
+  await link(rows(page, "Running jobs"), id).click();
+  const job = region(page, "Job");
+  for (const label of ["Submitted", "Started"]) await showsFact(job, label, ".*\\d.*");
+
+  const release = { receipts: [receipt], dead_letter: true, reason: "no address", stack_trace: "at send (mail.js:7)" };
+  await server.api("POST", "topics/mails/subscriptions/workers/release", release);
+  await showsFact(job, "Ended", ".*\\d.*");
+  await link(job, "Show dead letter").click();
+  await shows(region(page, "Stack trace"), "at send (mail.js:7)");
+  await shows(region(page, "Message"), "welcome");
+  await link(rows(page, "Messages"), id).waitFor();
+  await page.locator(`a[href$="?id=${id}"]`).filter({ hasText: "Show job" }).click();
+  await shows(job, id);
+  assert.equal((await status()).dead_lettered, 1);
+});
+
+test("job queue: a job without a result has succeeded, and a purged one is removed", async (t, open) => {
+  const { server, page } = await start(t, open, "sweeps");
+  await server.shell("spillway job-queue create sweeps");
+  const [succeeded, purged] = await server.produce("sweeps", ["first", "second"]);
+  const [{ receipt }] = await server.claim("sweeps", 1);
+  await server.api("POST", "topics/sweeps/subscriptions/workers/ack", { receipts: [receipt] });
+  await server.api("POST", "topics/sweeps/subscriptions/workers/purge");
+
+  const job = region(page, "Job");
+  await visit(page, `job-queues/sweeps?id=${succeeded}`, "The job has no result.");
+  await shows(job, "Succeeded");
+  await visit(page, `job-queues/sweeps?id=${purged}`, purged);
+  await showsFact(job, "Reason", "Purged");
+  await shows(job, "Removed");
+  assert(!(await offers(job, /^(Cancel|Retry) job/)));
+});
+
 test("backfill: one that is not fully sent does not look complete", async (t, open) => {
   const { server, page, status } = await start(t, open, "scans");
   await server.api("PUT", "topics/scans/job-queue", { backfill: { jobs: 1_500_000, checksum: "0".repeat(64) } });
@@ -144,7 +184,7 @@ test("backfill: a cancelled one does not look like a success", async (t, open) =
   await shows(header(page), "Cancelled");
   await link(page, "Status").click();
   await shows(region(page, "Progress"), "1 of 200 jobs done. The backfill was cancelled.");
-  await shows(page, "and 199 removed");
+  await showsFact(page, "Cancelled", "199");
   await screenshot(page, "backfill cancelled");
   await visit(page, "?search=thumbs", "Cancelled");
 });
