@@ -98,7 +98,7 @@ func (j *queueJob) verifyStatuses() error {
 			want = "the key " + j.key
 		case s.Detail != "" || pending != (s.Phase != ""):
 			want = "no detail, and a phase only while it is pending"
-		case i >= 0 && s.State != client.JobCancelled && (s.Phase != client.PhaseRunning || s.Attempts != j.runs[i].attempt || s.ID != j.runs[i].messageID):
+		case i >= 0 && s.State != client.JobCancelled && (s.Phase != client.PhaseRunning || s.Attempts != j.runs[i].attempt || s.MessageID != j.runs[i].messageID):
 			want = j.runs[i].String()
 		case pending && o.ended.time.Before(due) && s.Phase != client.PhaseDelayed:
 			want = "delayed"
@@ -122,7 +122,7 @@ func (j *queueJob) verifyProgress() error {
 		}
 	}
 	for _, o := range j.observations {
-		if o.status != nil && !j.wasLastProgress(string(o.status.Progress), o.status.ID, o.span) {
+		if o.status != nil && !j.wasLastProgress(string(o.status.Progress), o.status.MessageID, o.span) {
 			return fmt.Errorf("%w: %s", ErrProgress, o)
 		}
 	}
@@ -182,7 +182,7 @@ func (r *run) String() string {
 func (o observation) String() string {
 	text := fmt.Sprintf("%s %s: %s", o.source, o.span, o.state)
 	if s := o.status; s != nil {
-		text += fmt.Sprintf(" %s (%s, key %q, %d attempts, progress %q, reason %q, detail %q)", s.Phase, s.ID, s.Key, s.Attempts, s.Progress, s.Reason, s.Detail)
+		text += fmt.Sprintf(" %s (%s, key %q, %d attempts, progress %q, reason %q, detail %q)", s.Phase, s.MessageID, s.Key, s.Attempts, s.Progress, s.Reason, s.Detail)
 	}
 	if o.cancel != nil {
 		text += fmt.Sprintf(" %+v", *o.cancel)

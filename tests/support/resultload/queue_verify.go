@@ -228,7 +228,7 @@ func (j *queueJob) verifyFinalStatus(s stored) error {
 	default:
 		return nil
 	}
-	if got.ID != id || strconv.Itoa(int(got.Attempts)) != attempts || got.Reason != reason {
+	if got.MessageID != id || strconv.Itoa(int(got.Attempts)) != attempts || got.Reason != reason {
 		return fmt.Errorf("%w: want the ID %s, %s attempts and the reason %q at the end", ErrLookup, id, attempts, reason)
 	}
 	return nil
