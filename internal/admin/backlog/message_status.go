@@ -56,7 +56,7 @@ func (s *Service) MessageStatusIn(ctx context.Context, m *catalog.Map, sub *reco
 // mayStillEnd reports whether a consumer may finish the message even if it has expired or was purged. An expired claim can be settled
 // too, until another claim passes it, so a job has not certainly been removed before that.
 func (m *PendingMessage) mayStillEnd(sub *record.Subscription) bool {
-	return m.State == PendingInFlight || m.claimed && sub.JobQueue
+	return m.State == PendingInFlight || m.Claimed && sub.JobQueue
 }
 
 // stateInLog corrects a result of stateInCursor for a message that has expired, was dropped or is filtered out.

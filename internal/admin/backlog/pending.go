@@ -41,15 +41,15 @@ type PendingMessage struct {
 	Reason string
 	// Visible is when the message became visible in its topic; 0 if its ref is unreadable.
 	Visible queue.Millis
-	// Created is when it was sent, and JobID as for logview.JobID. They are set like Visible.
+	// Created is when it was sent, and JobID as for logview.JobID. Both are zero without its ref, for which a placeholder may stand.
 	Created queue.Millis
 	JobID   string
 	// Started is when the claim of a job in flight began, less the time that its attempt had run before a postponement.
 	Started queue.Millis
 	// Dropped says that a message which is MessageNotStored had not been finished.
 	Dropped bool
-	// claimed is set if a claim has the message, even an expired one.
-	claimed bool
+	// Claimed is set if a claim has the message, even an expired one.
+	Claimed bool
 	// ClaimExpires is set while the message is in flight.
 	ClaimExpires queue.Millis
 	// InFlightFor is a lower bound of how long the message has been in flight since its last failed delivery, if any.
@@ -149,7 +149,7 @@ func (state PendingState) validateFilter() error {
 func (r *pendingRange) message(seg queue.SegmentID, off queue.Offset) PendingMessage {
 	msg := PendingMessage{ID: queue.MessageID{Segment: seg, Offset: off}, State: r.state, Attempts: r.attempts, Reason: r.reason}
 	if r.claim != nil {
-		msg.Consumer, msg.claimed = record.ConsumerOf(r.claim.ID), true
+		msg.Consumer, msg.Claimed = record.ConsumerOf(r.claim.ID), true
 	}
 	switch r.state {
 	case PendingInFlight:
@@ -173,7 +173,10 @@ func describe(ctx context.Context, v *logview.View, msg *PendingMessage) (exists
 	case err != nil || truncated || !ok:
 		return false, err
 	}
-	msg.Visible, msg.Created, msg.JobID = loc.Ref.VisibleAt(), loc.Ref.Created, logview.JobID(v.Map.Topic, loc, off, nil)
+	msg.Visible = loc.Ref.VisibleAt()
+	if !loc.Ref.Dropped() {
+		msg.Created, msg.JobID = loc.Ref.Created, logview.JobID(v.Map.Topic, loc, off, nil)
+	}
 	if cursors.DroppedOf(v, loc.Ref, v.Now) == cursors.AllDropped {
 		return false, nil
 	}

@@ -54,7 +54,7 @@ func TestListPending(t *testing.T) {
 		{ID: ids[0], Key: []byte("a"), State: backlog.PendingWaiting, Attempts: 1, Reason: "boom", Visible: now, NextAttempt: now.Add(time.Hour)},
 		{ID: ids[1], Key: []byte("b"), State: backlog.PendingInFlight, Attempts: 1, Visible: now, ClaimExpires: now.Add(30 * time.Second)},
 	}
-	want[1].Consumer = record.ConsumerOf(held[0].Claim)
+	want[0].Created, want[1].Created, want[1].Claimed, want[1].Consumer = now, now, true, record.ConsumerOf(held[0].Claim)
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("listed %+v, want %+v", got, want)
 	}

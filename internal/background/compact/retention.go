@@ -241,8 +241,6 @@ type segmentCut struct {
 
 	nextRef  func() (locatedRef, error, bool)
 	stopRefs func()
-	// firstDropped is when the message at the head's start became visible, once the cut has passed it.
-	firstDropped queue.Millis
 	// ref is the ref at cut. It is zero at the end of the segment.
 	ref locatedRef
 }
@@ -566,7 +564,6 @@ func (rp *retentionPass) advanceCut(ctx context.Context, sc *segmentCut) error {
 
 // cutAt moves the cut to end, an offset within the current ref or at its end, and counts the dropped messages.
 func (rp *retentionPass) cutAt(sc *segmentCut, reason record.DropReason, end queue.Offset) {
-	sc.firstDropped = cmp.Or(sc.firstDropped, sc.ref.VisibleAt())
 	bytes := sc.ref.bytesFrom(sc.cut)
 	if end < sc.ref.end && !sc.ref.Dropped() {
 		bytes -= sc.ref.bytesFrom(end)

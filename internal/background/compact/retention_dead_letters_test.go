@@ -70,7 +70,7 @@ func TestSpentDeadLettersAreFreed(t *testing.T) {
 				q.wantDeadLetters("acked", "waiting")
 				q.wantReadable("other", "moved")
 				q.wantOnly("acked", "waiting", "moved", "retried")
-				q.wantState("first", wire.JobFinished)
+				q.wantState("first", wire.JobSucceeded)
 				q.wantState("discarded", wire.JobDeadLettered)
 				q.retry("waiting")
 

@@ -23,6 +23,9 @@ import (
 func (rp *retentionPass) dropBelowCut(ctx context.Context, sc *segmentCut) error {
 	return rp.withLease(ctx, sc.ID, func(commit commitFunc) error {
 		if sc.cut > sc.head.Start || sc.bytesBelowStart > sc.head.Dropped {
+			if err := rp.markTime(ctx, commit, sc); err != nil {
+				return err
+			}
 			if err := rp.truncate(ctx, commit, sc); err != nil {
 				return err
 			}
@@ -103,9 +106,8 @@ func (rp *retentionPass) truncate(ctx context.Context, commit commitFunc, sc *se
 		head.Start, head.Dropped = cut.Start, cut.Dropped
 		sc.head = &head
 		for _, op := range guards {
-			put, _ := op.(meta.Put)
-			if seg, ok := put.Record.(*record.Segment); ok {
-				sc.Segment, sc.version = seg, put.Version
+			if put, ok := op.(meta.Put); ok && put.Record.Kind() == meta.KindSegment {
+				sc.version = put.Version
 			}
 		}
 	}
@@ -190,7 +192,7 @@ func (rp *retentionPass) commitCounts(ctx context.Context, segments []*segmentCu
 // what is left. The topic must not have gained a fork or a subscription since it was read, unless the messages have
 // expired.
 func (rp *retentionPass) truncationGuards(ctx context.Context, sc *segmentCut) (ops []meta.Op, err error) {
-	switch marked := rp.withTimeMark(sc); {
+	switch {
 	case sc.archived:
 		sum, version, err := meta.Fetch[*record.Archive](ctx, rp.Meta, record.ArchiveKey(rp.topic.ID))
 		if err != nil {
@@ -199,8 +201,8 @@ func (rp *retentionPass) truncationGuards(ctx context.Context, sc *segmentCut) (
 		totals := *sum
 		totals.Subtract(uint64(sc.cut-sc.head.Start), sc.cutBytes)
 		ops = append(ops, meta.Put{Record: &totals, If: meta.At(version), Version: meta.NewVersion(rp.IDs)})
-	case sc.Sealed != 0, marked != nil:
-		ops = append(ops, meta.Put{Record: cmp.Or(marked, sc.Segment), If: meta.At(sc.version), Version: meta.NewVersion(rp.IDs)})
+	case sc.Sealed != 0:
+		ops = append(ops, meta.Put{Record: sc.Segment, If: meta.At(sc.version), Version: meta.NewVersion(rp.IDs)})
 	}
 	if rp.hasLimits() {
 		ops = append(ops, meta.Check{Key: rp.topic.Key(), If: meta.At(rp.version), Kind: meta.KindTopic})

@@ -287,7 +287,7 @@ func testRequestsAboutFreedJobs(q *jobQueue) {
 	q.wantReadable("q", slow...)
 
 	q.Restart()
-	q.wantState("a7", wire.JobFinished)
+	q.wantState("a7", wire.JobSucceeded)
 	q.Ack("q", "workers", receipts["a7"])
 	if got, err := q.JobQueues.Cancel(q.T.Context(), "q", q.ids["a7"].String()); err != nil || got.Cancelled {
 		q.T.Errorf("the cancel of a freed job: %+v, %v", got, err)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -42,13 +44,40 @@ func (rp *retentionPass) locateJobs(ctx context.Context) error {
 	return nil
 }
 
-// withTimeMark returns a job queue's segment with the time of the first job that the pass drops, or nil if it needs none. Lookups use that
-// to tell a removed job from one whose outcome has expired.
-func (rp *retentionPass) withTimeMark(sc *segmentCut) *record.Segment {
-	for _, sub := range rp.subs {
-		if sub.JobQueue {
-			return sc.WithTimeMark(sc.head.Start, sc.firstDropped, sub.ResultLookup)
+// markTime notes in a job queue's segment when its oldest stored job became visible, before that is dropped. Lookups use such marks to tell
+// a removed job from one whose outcome has expired. It needs no store call if the latest mark is close enough.
+func (rp *retentionPass) markTime(ctx context.Context, commit commitFunc, sc *segmentCut) (err error) {
+	i, head := slices.IndexFunc(rp.subs, func(sub *record.Subscription) bool { return sub.JobQueue }), sc.stored
+	if i < 0 || sc.archived || sc.WithTimeMark(head.Start, head.LastAppend, rp.subs[i].ResultLookup) == nil {
+		return nil
+	}
+	refs := segment.TailOf(head)
+	if head.Start < head.TailFirst {
+		if refs, err = rp.Log.PageRefs(ctx, sc.ID, head.Start); logview.IsUnreadable(err) {
+			return nil
 		}
 	}
-	return nil
+	// A placeholder has the time of its last message.
+	oldest := slices.IndexFunc(refs, func(loc segment.Located) bool {
+		return loc.End() > head.Start && (!loc.Ref.Dropped() || loc.Ref.Freed())
+	})
+	if oldest < 0 {
+		return err
+	}
+	loc := refs[oldest]
+	if loc.Ref.Freed() {
+		loc.Offset = loc.End() - 1
+	}
+	marked := sc.WithTimeMark(loc.Offset, loc.Ref.VisibleAt(), rp.subs[i].ResultLookup)
+	if marked == nil {
+		return nil
+	}
+	put := meta.Put{Record: marked, If: meta.At(sc.version), Version: meta.NewVersion(rp.IDs)}
+	if err = commit(ctx, []meta.Op{put}); err == nil {
+		sc.Segment, sc.version = marked, put.Version
+	}
+	if queue.Is(err, queue.KindFull) { // the drop is what frees space
+		return nil
+	}
+	return err
 }

@@ -41,6 +41,9 @@ func (rp *retentionPass) resolveSharing(ctx context.Context, sc *segmentCut) (er
 func (rp *retentionPass) freeUnread(ctx context.Context, commit commitFunc, sc *segmentCut, seen []*record.Head) error {
 	slices.SortStableFunc(seen, func(a, b *record.Head) int { return cmp.Compare(a.Start, b.Start) })
 	if first := seen[0]; first.Start > sc.stored.Start {
+		if err := rp.markTime(ctx, commit, sc); err != nil {
+			return err
+		}
 		head := *sc.stored
 		head.Start, head.Dropped = first.Start, max(head.Dropped, first.Dropped)
 		if err := commit(ctx, []meta.Op{record.Truncate{Segment: sc.ID, Start: head.Start, Dropped: head.Dropped}}); err != nil {

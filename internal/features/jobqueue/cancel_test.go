@@ -116,7 +116,7 @@ func TestRoutesOfDelayedMessagesCancelJobs(t *testing.T) {
 		f.Advance(2 * time.Hour)
 		parsed, _ = queue.ParseDelayedID(ids[3])
 		f.Must(f.Delay.Cancel(f.t.Context(), f.name, parsed, ""))
-		f.want("state of the expired job", f.job(ids[3]).State, wire.JobFinished)
+		f.want("state of the expired job", f.job(ids[3]).State, wire.JobRemoved)
 		f.wantCounts("3 cancelled")
 	})
 }
@@ -128,7 +128,7 @@ func TestCancelSaysThatItCameTooLate(t *testing.T) {
 		f.want("outcomes", []string{f.succeed(jobs[0].Receipt), f.ack(jobs[1].Receipt), f.reject(jobs[2].Receipt)}, "[ok ok ok]")
 		ids = append(ids, f.submit(1, "")...)
 		f.Must(f.Backlog.Purge(f.t.Context(), f.name, workers))
-		for i, state := range []string{wire.JobSucceeded, wire.JobFinished, wire.JobDeadLettered, wire.JobFinished} {
+		for i, state := range []string{wire.JobSucceeded, wire.JobSucceeded, wire.JobDeadLettered, wire.JobRemoved} {
 			f.wantCancel(ids[i], wire.CancelResult{State: state})
 		}
 		f.wantCounts("2 succeeded, 1 dead, 1 removed")

@@ -1,9 +1,18 @@
 package jobqueue_test
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
 	"testing"
+	"time"
 
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background/scale"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -41,6 +50,68 @@ func TestFirstIDStaysWithItsJob(t *testing.T) {
 				f.name = next
 				got, _ := f.claim(1)[0].Headers.Get(queue.HeaderJobID)
 				f.want("the header", got, "")
+			})
+		})
+	}
+}
+
+// jobIDs returns the ID that each message's reader sees, by the message's body.
+func jobIDs(messages []wire.Delivered) map[string]string {
+	ids := make(map[string]string)
+	for _, m := range messages {
+		ids[string(m.Body)] = cmp.Or(m.Headers.Map()[queue.HeaderJobID], m.ID.String())
+	}
+	return ids
+}
+
+func (f *fixture) collect(suffix string) []wire.Delivered {
+	f.Subscribe(f.name+suffix, "collect", topics.SubscriptionConfig{})
+	return f.messagesOf(f.Claim(f.name+suffix, "collect", 100))
+}
+
+func TestJobKeepsTheIDOfItsSend(t *testing.T) {
+	for name, delay := range map[string]time.Duration{"at once": 0, "delayed": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			runOnEachProfile(t, settings{}, func(f *fixture) {
+				jobs, want := make([]produce.Message, 12), make(map[string]string)
+				for i := range jobs {
+					copied := map[string]string{queue.HeaderJobID: "bvavdzdnpgchh8df-99"}
+					jobs[i] = produce.Message{Key: fmt.Append(nil, i%5), Body: fmt.Append(nil, i), Headers: copied, Delay: delay, HasDelay: delay > 0}
+				}
+				ids := f.send(jobs...)
+				for i, id := range ids {
+					want[fmt.Sprint(i)] = id
+				}
+				f.cancel(ids[3]) // that and the split cut the batch into runs
+				delete(want, "3")
+				f.Must(f.Scale.Split(f.t.Context(), scale.SplitRequest{Topic: f.name, Segment: f.Topic(f.name).Open[0].ID}))
+				f.Advance(time.Hour)
+
+				for round := range 2 {
+					var claimed []wire.Delivered
+					for got := f.claim(2); len(got) > 0; got = f.claim(2) {
+						claimed = append(claimed, got...)
+					}
+					f.want("the handlers' IDs", jobIDs(claimed), want)
+					page, err := f.Backlog.ListPending(f.t.Context(), backlog.PendingQuery{Topic: f.name, Subscription: workers, Limit: 100})
+					f.Must(err)
+					var listed []string
+					for _, m := range page.Messages {
+						listed = append(listed, cmp.Or(m.JobID, m.ID.String()))
+					}
+					f.want("the listed IDs", sorted(listed), slices.Sorted(maps.Values(want)))
+					for _, job := range claimed {
+						f.want("the report", f.report(job.Receipt, fmt.Sprint(round)), "ok")
+						f.failAndRetry(want[string(job.Body)], job)
+					}
+				}
+				f.want("the dead letters' IDs", jobIDs(f.collect(wire.DeadLettersSuffix)), want)
+				f.want("the progress of a retried job", string(f.job(ids[0]).Progress), "1")
+				for _, job := range f.claim(100) {
+					f.want("the checkpoint", progressOf([]wire.Delivered{job}), "[1]")
+					f.want("the ack", codes(f.Results.Ack(f.t.Context(), f.name, workers, []result.Result{{Receipt: job.Receipt, Body: job.Body}})), "ok")
+				}
+				f.want("the results' IDs", jobIDs(f.collect(wire.ResultsSuffix)), want)
 			})
 		})
 	}

@@ -127,13 +127,14 @@ func TestCopiedHeadersHaveNoEffect(t *testing.T) {
 
 				jobs := f.claim(2)
 				f.want("the checkpoints and another header", []any{progressOf(jobs), jobs[0].Headers.Map()["trace"]}, "[[- -] kept]")
+				f.want("the copied ID", jobs[0].Headers.Map()[queue.HeaderJobID], "")
 				firstIDOfResult := func(id string, job wire.Delivered) string {
 					f.want("the ack", f.succeed(job.Receipt), "ok")
 					outcome, err := f.Lookup.Get(f.t.Context(), lookup.Request{ResultTopic: f.name + wire.ResultsSuffix, Topic: f.name, Subscription: workers, ID: id})
 					f.Must(err)
 					return f.messagesOf(consume.Claimed{Deliveries: []logview.Delivery{*outcome.Result}})[0].Headers.Map()[queue.HeaderJobID]
 				}
-				f.want("the first ID in the result", firstIDOfResult(jobs[0].ID.String(), jobs[0]), "")
+				f.want("the first ID in the result", firstIDOfResult(jobs[0].ID.String(), jobs[0]), jobs[0].ID)
 
 				id := jobs[1].ID.String()
 				f.failAndRetry(id, jobs[1])

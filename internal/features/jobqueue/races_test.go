@@ -38,7 +38,7 @@ func rivals() map[string]rival {
 		"claim":       {prepare: func(f *fixture) (string, func(*fixture) bool) { return f.submit(1, "k")[0], claim }},
 		"result":      {running((*fixture).succeed), wire.JobSucceeded},
 		"dead letter": {running((*fixture).reject), wire.JobDeadLettered},
-		"ack":         {running(func(f *fixture, r ...queue.Receipt) string { f.ack(r...); return "" }), wire.JobFinished},
+		"ack":         {running(func(f *fixture, r ...queue.Receipt) string { f.ack(r...); return "" }), wire.JobSucceeded},
 		"promotion": {prepare: func(f *fixture) (string, func(*fixture) bool) {
 			id := f.send(delayed("name"))[0]
 			f.Advance(time.Hour)
@@ -67,16 +67,18 @@ func rivals() map[string]rival {
 func oneAttempt() settings { return settings{MaxDeliveries: new(1)} }
 
 // wantOneOutcome lets all claims expire, and checks that the job has ended as the cancel has said, and in no other way.
-func (f *fixture) wantOneOutcome(id string, cancel wire.CancelResult) {
+func (f *fixture) wantOneOutcome(rival, id string, cancel wire.CancelResult) {
 	f.t.Helper()
 	f.Advance(time.Minute)
 	f.Restart()
 	f.wantClaim()
 	f.want("state", []any{f.job(id).State, cancel.Cancelled}, []any{cancel.State, cancel.State == wire.JobCancelled})
 	want := map[string][]string{
-		wire.JobCancelled: {"1 cancelled", "[0 0]"}, wire.JobFinished: {"1 succeeded", "[0 0]"},
-		wire.JobSucceeded: {"1 succeeded", "[1 0]"}, wire.JobDeadLettered: {"1 dead", "[0 1]"},
+		wire.JobCancelled: {"1 cancelled", "[0 0]"}, wire.JobSucceeded: {"1 succeeded", "[1 0]"}, wire.JobDeadLettered: {"1 dead", "[0 1]"},
 	}[cancel.State]
+	if rival == "ack" {
+		want[1] = "[0 0]"
+	}
 	f.wantCounts(want[0])
 	f.want("results and dead letters", []int{f.stored(wire.ResultsSuffix), f.stored(wire.DeadLettersSuffix)}, want[1])
 }
@@ -116,7 +118,7 @@ func TestRaces(t *testing.T) {
 								f.t.Fatalf("step %d: the request has succeeded, and the cancel said %+v", n, cancel)
 							}
 							states[cancel.State] = true
-							f.wantOneOutcome(id, cancel)
+							f.wantOneOutcome(name, id, cancel)
 						})
 					}
 					if !states[wire.JobCancelled] || r.wins != "" && !states[r.wins] {
@@ -151,7 +153,7 @@ func TestCancelUnderFaults(t *testing.T) {
 				if firstErr == nil && (told || !first.Cancelled || !repeat.Cancelled) || told && r.wins != "" && repeat.Cancelled {
 					f.t.Fatalf("the cancels said %+v and %+v, and the request between them has succeeded: %t", first, repeat, told)
 				}
-				f.wantOneOutcome(id, repeat)
+				f.wantOneOutcome(name, id, repeat)
 			})
 		})
 	}
@@ -174,7 +176,7 @@ func TestRivalsUnderFaults(t *testing.T) {
 					if told && cancel.Cancelled && (cancelFirst || r.wins != "") || cancelFirst && !cancel.Cancelled {
 						f.t.Fatalf("the cancel said %+v, and the request has succeeded: %t", cancel, told)
 					}
-					f.wantOneOutcome(id, cancel)
+					f.wantOneOutcome(name, id, cancel)
 				})
 			})
 		}

@@ -48,7 +48,7 @@ func TestJobThatASeekPassesCanBeSeenCancelledAndRejected(t *testing.T) {
 		ids := f.submit(4, "")
 		r := receiptsOf(f.claim(3)...)
 		f.Must(f.Topics.Seek(f.t.Context(), f.name, workers, topics.Start{Kind: topics.StartLatest}))
-		f.want("a running job and a waiting one", []any{f.job(ids[0]).Phase, f.job(ids[3]).State}, "[running finished]")
+		f.want("a running job and a waiting one", []any{f.job(ids[0]).Phase, f.job(ids[3]).State}, "[running removed]")
 		f.cancelRunning(ids[1])
 		f.want("the handlers", []string{f.succeed(r[0]), f.extend(r[1]), f.ack(r[1]), f.reject(r[2])}, "[ok job_cancelled ok ok]")
 		f.want("the dead letters", f.stored(".dead"), 1)
@@ -118,7 +118,7 @@ func TestCallKeepsRunningThroughASeek(t *testing.T) {
 		replayed := next()
 		f.want("the replayed job", replayed.ids(), ids[:1])
 		replayed.respond <- trigger.Result{}
-		f.want("the next call, and the state", []any{next().ids(), f.job(ids[1]).State}, []any{"[]", wire.JobFinished})
+		f.want("the next call, and the state", []any{next().ids(), f.job(ids[1]).State}, []any{"[]", wire.JobSucceeded})
 		f.wantCounts("2 succeeded")
 	})
 }

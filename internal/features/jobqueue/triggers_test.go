@@ -194,6 +194,6 @@ func TestProgressInTheResponseOfATarget(t *testing.T) {
 		for _, id := range ids {
 			got = append(got, f.job(id).State+" "+string(f.job(id).Progress))
 		}
-		f.want("jobs", got, "[finished 10 succeeded 11 pending 12]")
+		f.want("jobs", got, "[succeeded 10 succeeded 11 pending 12]")
 	})
 }

@@ -194,7 +194,7 @@ func (f *fixture) faulty(plan *fault.Plan) *testsys.Process {
 
 // describe returns the body of an outcome's result, or else its state and detail.
 func describe(out lookup.Outcome) (text string) {
-	if out.State != wire.JobSucceeded {
+	if out.Result == nil {
 		return strings.TrimSpace(out.State + " " + out.Detail)
 	}
 	framing.EachMessage(framing.FromDelivery(out.Result), func(m wire.Delivered, err error) {

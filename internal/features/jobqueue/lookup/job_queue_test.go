@@ -99,9 +99,9 @@ func (f *fixture) wantJob(id, want string) lookup.Outcome {
 			f.t.Fatalf("the status of job %s is %q, %v; want %q", id, summarize(status), err, want)
 		}
 	}
-	if first, err := queue.ParseMessageID(id); err == nil {
-		f.wantAgreement(out, f.messageStatus(first))
-	}
+	status, err := f.Lookup.MessageStatus(f.t.Context(), f.jobs, worker, id)
+	f.Must(err)
+	f.wantAgreement(out, status)
 	return out
 }
 
@@ -110,14 +110,14 @@ func (f *fixture) wantAgreement(out lookup.Outcome, status lookup.MessageStatus)
 	want := map[string]string{
 		wire.JobPending + wire.PhaseQueued: "ready", wire.JobPending + wire.PhaseRunning: "in_flight",
 		wire.JobPending + wire.PhaseRetrying: "waiting", wire.JobPending + wire.PhaseDelayed: "waiting",
-		wire.JobSucceeded: "finished acknowledged", wire.JobFinished: "finished acknowledged",
+		wire.JobSucceeded: "finished acknowledged", wire.JobRemoved: "finished removed",
 		wire.JobDeadLettered: "finished dead_lettered", wire.JobCancelled: "finished cancelled",
 	}[out.State+out.Phase]
 	got := strings.TrimSpace(string(status.State) + " " + status.Outcome.Kind)
-	if out.Detail != "" && (got == "finished unknown" || status.State == backlog.MessageNotStored) {
+	if out.State == wire.JobFinished && (got == "finished unknown" || status.State == backlog.MessageNotStored) {
 		return
 	}
-	if got != want || out.Detail != "" || status.ID != out.Job || status.Attempts != out.Attempts || status.Reason != out.Reason {
+	if got != want || status.ID != out.Job || status.Attempts != out.Attempts || status.Reason != out.Reason {
 		f.t.Fatalf("the lookup says %q of %s, and the status of the message %+v", summarize(out), out.Job, status)
 	}
 }
@@ -169,12 +169,12 @@ func TestStatusOutlivesItsBody(t *testing.T) {
 		expires := f.Millis().Add(jobQueueLookups)
 		wantEnded := func() {
 			f.t.Helper()
-			f.wantJob(ids[0], "finished key=k attempts=2")
+			f.wantJob(ids[0], "succeeded key=k attempts=2")
 			f.wantJob(ids[1], "dead_lettered key=k attempts=2 unsupported codec")
-			f.wantJob(ids[2], "finished key=k attempts=1")
+			f.wantJob(ids[2], "succeeded key=k attempts=1")
 		}
 		wantEnded()
-		f.wantJob(ids[3], "finished key=k attempts=0 (detail)")
+		f.wantJob(ids[3], "pending running key=k attempts=1")
 
 		f.Must(f.Delay.Purge(f.t.Context(), f.jobs))
 		f.wait(expires.Sub(f.Millis()) - time.Minute)
@@ -182,8 +182,12 @@ func TestStatusOutlivesItsBody(t *testing.T) {
 		f.Restart()
 		wantEnded()
 		f.wait(time.Minute)
+		f.claim(1) // drops the expired claim
 		for _, id := range ids {
-			f.wantJob(id, "finished key= attempts=0 (detail)")
+			_, err := f.Lookup.GetJob(f.t.Context(), f.jobs, id, 0)
+			if status := f.messageStatus(f.messageID(id)); queue.CodeOf(err) != queue.CodeMessageNotFound || status.Outcome.Kind != wire.OutcomeUnknown {
+				f.t.Errorf("after the lookup time, job %s has the error %v, and its message %+v", id, err, status)
+			}
 		}
 	})
 }
@@ -251,7 +255,7 @@ func TestScatteredPlainAcksWithLongKeys(t *testing.T) {
 		f.Ack(f.jobs, worker, halves[1]...)
 		f.Ack(f.jobs, worker, halves[0]...)
 		for i, id := range ids {
-			f.wantJob(id, fmt.Sprintf("finished key=%s%d attempts=1", strings.Repeat("k", queue.MaxKeyBytes-3), i))
+			f.wantJob(id, fmt.Sprintf("succeeded key=%s%d attempts=1", strings.Repeat("k", queue.MaxKeyBytes-3), i))
 		}
 	})
 }
@@ -262,10 +266,10 @@ func TestPlainAckUnderFaults(t *testing.T) {
 		id := f.send(numbered(1, keyed)...)[0]
 		receipt := f.claim(1)[0].Receipt
 		_, _ = f.faulty(plan).Consume.Ack(f.t.Context(), f.jobs, worker, []queue.Receipt{receipt})
-		f.wantPendingOr(id, wire.JobFinished)
+		f.wantPendingOr(id, wire.JobSucceeded)
 		f.Ack(f.jobs, worker, receipt)
 		plan.Release()
-		f.wantJob(id, "finished key=0 attempts=1")
+		f.wantJob(id, "succeeded key=0 attempts=1")
 	})
 }
 
@@ -323,7 +327,7 @@ func TestWaitForAStatusEndsAtAPlainAck(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			f.Ack(f.jobs, worker, job.Receipt)
 		})
-		if got := summarize(out); got != "finished key= attempts=1" || late > 0 {
+		if got := summarize(out); got != "succeeded key= attempts=1" || late > 0 {
 			f.t.Errorf("got %q after %v", got, late)
 		}
 	})
@@ -350,7 +354,7 @@ func TestStoreCallsOfAJobQueue(t *testing.T) {
 		}{
 			{"a result", 0, "get all job index 1, get name 1, query topic 1"},
 			{"a retried job", 1, "get all job index 2, get cursor 1, get head 1, get name 1, get payload 1, query topic 1"},
-			{"a dead letter", 2, "get all job index 1, get name 1, query topic 1"},
+			{"a dead letter, with its topic", 2, "get all job index 1, get name 2, query topic 2"},
 			{"a running job", 3, "get all job index 1, get cursor 1, get head 1, get name 1, get payload 1, query topic 1"},
 			{"a plain ack", 4, "get all job index 1, get name 1, query topic 1"},
 		} {
@@ -389,7 +393,7 @@ func TestStatusOutlivesItsBodyAfterALostWriteOfOffsets(t *testing.T) {
 			f.t.Fatalf("retention has dropped %d of 3 messages", start)
 		}
 		for _, id := range ids {
-			f.wantJob(id, "finished key=0 attempts=1")
+			f.wantJob(id, "succeeded key=0 attempts=1")
 		}
 		if slices.ContainsFunc(f.Records.All(), func(item meta.Item) bool { return item.Record.Kind() == meta.KindUnlocatedJobs }) {
 			f.t.Error("a list of unlocated jobs is left")

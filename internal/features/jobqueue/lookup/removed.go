@@ -61,15 +61,18 @@ func (q *query) wouldHaveRecord(ctx context.Context, seg *record.Segment, msg ba
 	isKept := func(since queue.Millis) bool {
 		return since >= q.sub.OutcomesSince() && now.Sub(since)+min(queue.ClockSlack, q.sub.ResultLookup/2) < q.sub.ResultLookup
 	}
-	if kept := isKept(max(msg.Visible, q.appended, seg.AppendedSince(q.job.Offset))); kept || msg.Visible != 0 {
-		return kept, nil
+	if isKept(max(q.appended, seg.AppendedSince(q.job.Offset))) {
+		return true, nil
+	}
+	if msg.Created != 0 {
+		return isKept(msg.Visible), nil
 	}
 	// A purge hides a ref some time before the compactor deletes it, and marks its time in the segment.
 	loc, stored, err := q.Views.NewView(q.topic, seg, now).RefAt(ctx, q.job.Offset)
 	if logview.IsUnreadable(err) {
 		return false, nil
 	}
-	return stored && isKept(loc.Ref.VisibleAt()), err
+	return stored && !loc.Ref.Dropped() && isKept(loc.Ref.VisibleAt()), err // a placeholder has the time of a later job
 }
 
 func (q *query) whyRemoved(seg *record.Segment, msg backlog.PendingMessage) Outcome {

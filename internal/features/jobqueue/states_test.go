@@ -1,0 +1,237 @@
+package jobqueue_test
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/background/maintenance"
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const lookupTime = 7 * day
+
+// state returns the state of a job with its reason or phase, and checks that the status of its message agrees.
+func (f *fixture) state(id string) string {
+	f.t.Helper()
+	job, err := f.Lookup.GetJob(f.t.Context(), f.name, id, 0)
+	if queue.CodeOf(err) == queue.CodeMessageNotFound {
+		job.State, err = wire.OutcomeUnknown, nil
+	}
+	f.Must(err)
+	msg, err := f.Lookup.MessageStatus(f.t.Context(), f.name, workers, id)
+	f.Must(err)
+	outcome := strings.NewReplacer(wire.JobSucceeded, wire.OutcomeAcknowledged, wire.JobPending, "").Replace(job.State)
+	f.want("the message of job "+id, []any{msg.Outcome.Kind, msg.State == backlog.MessageFinished}, []any{outcome, outcome != ""})
+	return strings.TrimSpace(job.State + " " + cmp.Or(job.Phase, job.Reason))
+}
+
+func (f *fixture) wantStates(ids []string, want ...string) {
+	f.t.Helper()
+	var got []string
+	for _, id := range ids {
+		got = append(got, f.state(id))
+	}
+	f.want("the states", strings.Join(got, ", "), strings.Join(want, ", "))
+}
+
+// compactAfter lets time pass, and the compactor drop what it can.
+func (f *fixture) compactAfter(d time.Duration) {
+	f.t.Helper()
+	f.Advance(d)
+	f.Must(f.Maintenance.Run(f.t.Context(), maintenance.Options{CheckInterval: time.Minute}))
+	f.Advance(time.Hour)
+	f.Must(f.Compact.Run(f.t.Context()))
+}
+
+func (f *fixture) purge() {
+	f.t.Helper()
+	f.Must(f.Backlog.Purge(f.t.Context(), f.name, workers))
+}
+
+// The queue is older than its lookup time, so its age says nothing about that of a job.
+func TestRemovedJobIsToldFromAForgottenOne(t *testing.T) {
+	for name, c := range map[string]struct {
+		remove func(*fixture)
+		reason string
+	}{
+		"purge":              {(*fixture).purge, wire.RemovedPurged},
+		"purge of the topic": {func(f *fixture) { f.Must(f.Delay.Purge(f.t.Context(), f.name)) }, wire.RemovedPurged},
+		"seek": {func(f *fixture) {
+			f.Must(f.Topics.Seek(f.t.Context(), f.name, workers, topics.Start{Kind: topics.StartLatest}))
+		}, wire.RemovedSkipped},
+		"expiry": {func(f *fixture) { f.Advance(time.Hour) }, wire.RemovedExpired},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOnEachProfile(t, settings{}, func(f *fixture) {
+				ids := f.submit(1, "")
+				f.work(1)
+				f.compactAfter(30 * day)
+				ids = append(ids, f.submit(1, "")...)
+				f.work(1)
+				job := produce.Message{Body: []byte("x")}
+				if c.reason == wire.RemovedExpired {
+					job.TTL = time.Minute
+				}
+				ids = append(ids, f.send(job)...)
+				f.Advance(time.Second)
+				c.remove(f)
+				f.wantStates(ids, "unknown", "succeeded", "removed "+c.reason)
+
+				f.Advance(time.Second)
+				f.want("the jobs that run afterwards", f.submit(4, ""), sorted(f.work(1)))
+				f.compactAfter(day)
+				f.Restart()
+				f.want("the stored jobs", f.stored(""), 0)
+				f.wantStates(ids, "unknown", "succeeded", "removed "+c.reason)
+				f.compactAfter(lookupTime)
+				f.wantStates(ids, "unknown", "unknown", "unknown")
+			})
+		})
+	}
+}
+
+func TestSuccessNeverBecomesARemoval(t *testing.T) {
+	for name, loseRecord := range map[string]func(*fixture, []string){
+		"longer lookup time": func(f *fixture, _ []string) {
+			f.Must(f.Topics.UpdateSubscription(f.t.Context(), f.name, workers, settings{ResultLookup: new((30 * day).Seconds())}))
+			f.compactAfter(lookupTime)
+		},
+		"new subscription": func(f *fixture, _ []string) {
+			f.Must(f.Topics.DeleteSubscription(f.t.Context(), f.name, workers))
+			config := wire.JobQueueConfig{Subscription: settings{Start: new(wire.Position)}}
+			f.Must(f.JobQueues.Create(f.t.Context(), f.name, jobqueue.Request{JobQueueConfig: config, Start: topics.Start{Kind: topics.StartLatest}}))
+		},
+		"replay of a neighbor": func(f *fixture, ids []string) {
+			f.Must(f.Topics.Seek(f.t.Context(), f.name, workers, topics.Start{Kind: topics.StartMessage, Message: f.messageID(ids[1])}))
+			f.want("the replayed jobs", f.work(10), ids[1:])
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, settings{Fair: new(false)}, func(f *fixture) {
+				f.submit(1, "")
+				f.work(1)
+				ids := f.submit(2, "") // they share the record of the second
+				f.work(10)
+				f.wantStates(ids, "succeeded", "succeeded")
+				f.Advance(time.Second)
+				loseRecord(f, ids)
+				f.wantStates(ids[:1], "unknown")
+			})
+		})
+	}
+}
+
+// The placeholder of freed jobs has the time of the last one.
+func TestFreedSuccessBehindAPostponedJobIsNotRemoved(t *testing.T) {
+	run(t, settings{}, func(f *fixture) {
+		f.submit(1, "")
+		f.want("the postponement", f.release(consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: 30 * day}, f.claim(1)[0].Receipt), "ok")
+		var ids []string
+		for range 3 {
+			ids = append(ids, f.send(produce.Message{Body: make([]byte, 300<<10)})...)
+			f.work(1)
+			f.compactAfter(3 * day)
+		}
+		f.wantStates(ids, "unknown", "succeeded", "succeeded")
+	})
+}
+
+func TestRunningJobStaysPendingThroughAPurge(t *testing.T) {
+	runOnEachProfile(t, settings{Fair: new(false)}, func(f *fixture) {
+		ids := f.submit(6, "")
+		r := receiptsOf(f.claim(5)...)
+		f.purge()
+		const running = "pending running"
+		f.wantStates(ids, running, running, running, running, running, "removed purged")
+		f.cancelRunning(ids[1])
+		f.wantCancel(ids[5], wire.CancelResult{State: wire.JobRemoved})
+		f.want("the handlers", []string{f.succeed(r[0]), f.succeed(r[1]), f.release(consume.ReleaseOptions{}, r[2])}, "[ok job_cancelled ok]")
+		f.Advance(time.Minute)
+		f.wantStates(ids[:5], "succeeded", "cancelled", "removed purged", "pending retrying", "pending retrying")
+		f.want("the ack of an expired claim", f.ack(r[3]), "ok")
+		f.wantClaim()
+		f.wantStates(ids[3:5], "succeeded", "removed purged")
+		f.wantCounts("2 succeeded, 1 cancelled, 3 removed")
+	})
+}
+
+func TestJobsOfACancelledBackfillAreCancelled(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		f.name = "list"
+		f.Must(f.JobQueues.Create(f.t.Context(), f.name, jobqueue.Request{JobQueueConfig: wire.JobQueueConfig{Backfill: &wire.BackfillConfig{Jobs: 2}}}))
+		ids := f.submit(2, "")
+		f.want("the first job", f.ack(f.claim(1)[0].Receipt), "ok")
+		f.Must(f.Topics.Update(f.t.Context(), f.name, wire.TopicPatch{Attributes: map[string]*string{record.BackfillCancelled: new("true")}}))
+		f.purge()
+		f.wantStates(ids, "succeeded", "cancelled")
+		f.wantCounts("1 succeeded, 1 cancelled")
+	})
+}
+
+func TestStatusHasTheTimes(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		start := f.Millis()
+		wantTimes := func(id string, want ...time.Duration) {
+			f.t.Helper()
+			job, got := f.job(id), make([]time.Duration, 3)
+			for i, at := range []queue.Millis{job.Submitted, job.Started, job.Ended} {
+				if at != 0 {
+					got[i] = at.Sub(start).Round(time.Minute)
+				}
+			}
+			f.want("the times of the submit, the start and the end", got, want)
+		}
+		const m = time.Minute
+		f.Advance(m)
+		ids := f.send(delayed(""), delayed(""))
+		f.Advance(m)
+		f.cancel(ids[1])
+		wantTimes(ids[0], m, 0, 0)
+		wantTimes(ids[1], m, 0, 2*m)
+
+		f.Advance(60 * m)
+		job := f.claim(1)[0]
+		f.Advance(20 * time.Second)
+		f.want("the extension", f.extend(job.Receipt), "ok")
+		f.Advance(20 * time.Second)
+		wantTimes(ids[0], m, 62*m, 0)
+		f.want("the rejection", f.reject(job.Receipt), "ok")
+		wantTimes(ids[0], m, 0, 63*m)
+		letter := f.job(ids[0]).Failure
+		f.want("the dead letter", []any{letter.DeadLetterTopic, letter.DeadLetter.ID}, []any{"jobs.dead", f.Topic("jobs.dead").Open[0].ID + "-0"})
+
+		f.Advance(5 * m)
+		f.Must(f.Redrive.RetryJob(f.t.Context(), f.name, ids[0]))
+		job = f.claim(1)[0]
+		wantTimes(ids[0], m, 68*m, 0)
+		f.want("the result", f.succeed(job.Receipt), "ok")
+		f.compactAfter(day)
+		wantTimes(ids[0], m, 0, 68*m)
+	})
+}
+
+func TestStatusOfADelayedMessageWithoutLookups(t *testing.T) {
+	run(t, settings{}, func(f *fixture) {
+		f.name = "plain"
+		f.CreateTopic(f.name, topics.Config{Delays: record.DelaysAllowed, MaxDelay: day})
+		f.Subscribe(f.name, workers, topics.SubscriptionConfig{})
+		id := f.send(produce.Message{Delay: time.Hour, HasDelay: true})[0]
+		status, err := f.Lookup.MessageStatus(f.t.Context(), f.name, workers, id)
+		f.want("the status", []any{status.State, status.NextAttempt, err}, []any{backlog.PendingWaiting, f.Millis().Add(time.Hour), nil})
+		f.Advance(time.Hour)
+		f.claim(1)
+		if _, err = f.Lookup.MessageStatus(f.t.Context(), f.name, workers, id); !strings.Contains(fmt.Sprint(err), "cannot know") {
+			f.t.Errorf("got %v after the promotion", err)
+		}
+	})
+}
