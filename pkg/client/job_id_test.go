@@ -80,5 +80,21 @@ func TestPendingChangeFollowsARetry(t *testing.T) {
 	must(f.c.Claim(ctx, "videos", "workers", client.ClaimOptions{}))(t)
 	wantSame(t, "a skip", change(wire.ActionSkip, job.ID).Changed, uint64(1))
 	wantSame(t, "the ID of an unchanged job", change(wire.ActionSkip, job.ID).Unchanged[0].ID, job.ID)
-	wantSame(t, "the result of a job without one", must(job.Result(ctx))(t) == nil, true)
+	wantSame(t, "a skipped job", must(job.Status(ctx))(t).State, client.JobCancelled)
+}
+
+func TestOnlyAResultThatIsGoneFailsASuccess(t *testing.T) {
+	t.Parallel()
+	f, q := newJobQueueFixture(t)
+	ctx, without, with := t.Context(), submit(t, q, ""), submit(t, q, "result")
+	f.consume(func(_ context.Context, m *client.Received) error {
+		if len(m.Body) > 0 {
+			m.SetResult(m.Body, nil)
+		}
+		return nil
+	})
+	wantSame(t, "results", []any{must(without.Result(ctx))(t) == nil, resultText(t, with)}, []any{true, "result"})
+	must(f.c.PurgeTopic(ctx, "videos.results"))(t)
+	_, err := with.Result(ctx)
+	wantSame(t, "a purged result", []any{errors.Is(err, client.ErrJobUnknown), must(with.Status(ctx))(t).State}, []any{true, client.JobSucceeded})
 }

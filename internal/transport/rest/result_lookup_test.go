@@ -33,16 +33,23 @@ func TestGetResult(t *testing.T) {
 	lookUp := func(offset queue.Offset, query string) wire.JobResult {
 		return get[wire.JobResult](t, a, "/v1/topics/done/results/"+a.messageID(offset)+"?topic=orders&subscription=worker"+query)
 	}
+	sent, done := claimed.Messages[0].CreatedAt, lookUp(0, "").EndedAt
+	failed := lookUp(2, "").EndedAt
+	wantEqual(t, "the order of the times", sent > 0 && sent <= done && done <= failed, true)
 
 	stored := get[wire.MessageList](t, a, "/v1/topics/done/messages").Messages[0]
-	wantEqual(t, "a result", lookUp(0, "&wait=20"), wire.JobResult{State: wire.JobSucceeded, MessageID: a.messageID(0), Attempts: 1, Result: &stored})
+	wantEqual(t, "a result", lookUp(0, "&wait=20"), wire.JobResult{
+		State: wire.JobSucceeded, MessageID: a.messageID(0), Attempts: 1, Result: &stored, SubmittedAt: sent, EndedAt: done,
+	})
 	prefix := lookUp(0, "&body_bytes=2").Result
 	wantEqual(t, "the beginning of a result", []any{*prefix.Body, prefix.Truncated}, []any{"42", true})
 	if plain := lookUp(1, ""); plain.State != wire.JobFinished || plain.Detail == "" || plain.Result != nil {
 		t.Errorf("after a plain ack: %+v", plain)
 	}
-	wantEqual(t, "a dead letter", lookUp(2, ""), wire.JobResult{State: wire.JobDeadLettered, MessageID: a.messageID(2), Attempts: 1, Reason: "max_deliveries"})
-	wantEqual(t, "a waiting job", lookUp(3, ""), wire.JobResult{State: wire.JobPending, Phase: wire.PhaseQueued, MessageID: a.messageID(3)})
+	wantEqual(t, "a dead letter", lookUp(2, ""), wire.JobResult{
+		State: wire.JobDeadLettered, MessageID: a.messageID(2), Attempts: 1, Reason: "max_deliveries", SubmittedAt: sent, EndedAt: failed,
+	})
+	wantEqual(t, "a waiting job", lookUp(3, ""), wire.JobResult{State: wire.JobPending, Phase: wire.PhaseQueued, MessageID: a.messageID(3), SubmittedAt: sent})
 
 	ids := []string{a.messageID(3), a.messageID(2), "job-7", a.messageID(0)}
 	ended := get[wire.JobWait](t, a, "/v1/topics/done/results/wait?topic=orders&subscription=worker&wait=20&ids="+strings.Join(ids, ",")).Jobs
@@ -126,6 +133,8 @@ func (a *api) failJob(t *testing.T, key, reason string) string {
 func TestRightsOfJobLookupsAndRetries(t *testing.T) {
 	a := newAPI(t)
 	id := a.failJob(t, "customer-7", "bad codec")
+	full := get[wire.JobResult](t, a, videosTopic+"/jobs/"+id)
+	wantEqual(t, "an admin's status", []any{full.DeadLetter.Topic, full.SubmittedAt > 0, full.EndedAt >= full.SubmittedAt}, []any{"videos.dead", true, true})
 	grant := func(right rest.Right, name string) rest.Grant {
 		return rest.Grant{Rights: []rest.Right{right}, Names: []string{name}}
 	}
@@ -139,7 +148,7 @@ func TestRightsOfJobLookupsAndRetries(t *testing.T) {
 		a.ok(t, &out, "GET", target, "", "Authorization", "Bearer "+token)
 		return out
 	}
-	want := wire.JobResult{State: wire.JobDeadLettered, MessageID: id, Attempts: 1}
+	want := wire.JobResult{State: wire.JobDeadLettered, MessageID: id, Attempts: 1, SubmittedAt: full.SubmittedAt, EndedAt: full.EndedAt}
 	wantEqual(t, "a sender's lookup", lookUp("sender", result), want)
 	want.Key, want.Reason = "customer-7", "bad codec"
 	wantEqual(t, "a producer's lookup", lookUp("producer", result), want)
@@ -154,6 +163,22 @@ func TestRightsOfJobLookupsAndRetries(t *testing.T) {
 		wantEqual(t, "a retry", got, wire.RetryResult{Retried: retried, State: wire.JobPending})
 	}
 	wantEqual(t, "the phase", lookUp("producer", job).Phase, wire.PhaseQueued)
+}
+
+func TestDeadLetterIsFoundByItsJobWithoutARightOnTheQueue(t *testing.T) {
+	a := newAPI(t)
+	id := a.failJob(t, "customer-7", "bad codec")
+	letter := get[wire.JobResult](t, a, videosTopic+"/jobs/"+id).DeadLetter.ID
+	a = a.withDeps(rest.Deps{Tokens: []rest.Token{
+		{Name: "reader", Secret: "reader", Grants: []rest.Grant{{Rights: []rest.Right{httpapi.RightRead}, Names: []string{"videos.dead"}}}},
+	}})
+	var got wire.Message
+	a.ok(t, &got, "GET", "/v1/topics/videos.dead/messages/"+id, "", "Authorization", "Bearer reader")
+	wantEqual(t, "the dead letter", []string{got.ID, got.Headers[queue.HeaderJobID]}, []string{letter, id})
+	for _, unknown := range []string{"0123456789abcdef-7", "4102444800000-0123456789abcdef-0"} {
+		a.wantFailure(t, "GET", "/v1/topics/videos.dead/messages/"+unknown, "", queue.CodeMessageNotFound, "", "Authorization", "Bearer reader")
+	}
+	a.wantFailure(t, "GET", videosTopic+"/messages/"+id, "", queue.CodeForbidden, "", "Authorization", "Bearer reader")
 }
 
 func TestUploadedResultsComeByReference(t *testing.T) {

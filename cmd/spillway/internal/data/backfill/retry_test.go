@@ -5,9 +5,11 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // retry sends the failures of a backfill as NAME.retry, and returns the status of that.
@@ -96,4 +98,42 @@ func TestRetryGetsItsOwnTopicsAfterItsSourceHasLostThem(t *testing.T) {
 	f.retry("jobs.retry", second)
 	f.wantBodies("the results", f.open("jobs.retry2").Results(ctx, f.echo("jobs.retry2")), "job 0")
 	f.wantAnnouncements("jobs.retry2", 1)
+}
+
+func TestRetriesKeepTheIDsOfTheJobs(t *testing.T) {
+	f, ctx := newFixture(t), t.Context()
+	crowded := client.Message{Body: []byte("crowded"), Headers: make(map[string]string)}
+	for i := range queue.MaxHeaders {
+		crowded.Headers["h"+strconv.Itoa(i)] = "v"
+	}
+	large := string(make([]byte, maxInlineBytes+1))
+	f.must(send(ctx, f.client, "jobs", f.jobs(client.Message{Body: []byte("small")}, client.Message{Body: []byte(large)}, crowded), Options{}))
+	// The job without room for the header is last, and is retried under a new ID.
+	ids := func(messages iter.Seq2[*client.Received, error]) (ids []string) {
+		for m, err := range messages {
+			f.must(err)
+			ids = append(ids, m.JobID())
+		}
+		return ids
+	}
+	first := f.echo("jobs", "small", large, "crowded")
+	want := ids(f.open("jobs").Failures(ctx, first))
+	f.retry("jobs", first)
+	second := f.echo("jobs.retry", "small", large, "crowded")
+	f.retry("jobs.retry", second)
+	f.echo("jobs.retry2")
+	for _, got := range [][]string{ids(f.open("jobs.retry").Failures(ctx, second)), ids(f.open("jobs").Results(ctx, first))} {
+		if len(got) != 3 || !slices.Contains(got, want[0]) || !slices.Contains(got, want[1]) {
+			t.Errorf("got the jobs %v, want three with %v", got, want[:2])
+		}
+	}
+}
+
+func TestCancelKeepsTheFailuresFromBeforeASeek(t *testing.T) {
+	f, ctx := newFixture(t), t.Context()
+	f.must(send(ctx, f.client, "jobs", f.jobs(numberedJobs(2)...), Options{}))
+	f.echo("jobs", "job 1")
+	f.must(f.client.Seek(ctx, "jobs", Subscription, client.Position{Word: client.Earliest}))
+	f.must(f.open("jobs").Cancel(ctx))
+	f.wantBodies("failures", f.open("jobs").Failures(ctx, f.waitForEnd("jobs")), "job 1")
 }
