@@ -3,12 +3,14 @@ package backfill
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func (f *fixture) wantAnnouncements(name string, want uint64) {
@@ -86,6 +88,17 @@ func TestRetryResumesAfterAKillInEachRequest(t *testing.T) {
 	f.must(send(t.Context(), f.client, "source", f.jobs(messages...), options))
 	status := f.work("source")
 	failed := slices.DeleteFunc(slices.Clone(messages), func(m client.Message) bool { return len(m.Key) == 0 })
+	ids := make(map[string]string)
+	for m, err := range readTopic(t.Context(), f.client, "source") {
+		f.must(err)
+		body, err := m.Bytes(t.Context())
+		f.must(err)
+		ids[describe(m.Key, body, m.Headers())] = m.ID.String()
+	}
+	for i, m := range failed {
+		failed[i].Headers = map[string]string{queue.HeaderJobID: ids[describe(m.Key, m.Body, m.Headers)]}
+		maps.Copy(failed[i].Headers, m.Headers)
+	}
 	f.eachKill(func(name string, interrupt func(func(context.Context, *client.Client) error)) {
 		retry := func(ctx context.Context, c *client.Client) error {
 			source, err := Open(ctx, c, "source")
