@@ -54,19 +54,19 @@ func (s *Service) MessageStatusIn(ctx context.Context, m *catalog.Map, sub *reco
 }
 
 // mayStillEnd reports whether a consumer may finish the message even if it has expired or was purged. An expired claim can be settled
-// too, until another claim passes it, so a job has not certainly been removed before that.
-func (m *PendingMessage) mayStillEnd(sub *record.Subscription) bool {
-	return m.State == PendingInFlight || m.Claimed && sub.JobQueue
+// too until another claim passes it, and clients repeat an ack for hours. So a job has not certainly been removed before that.
+func (m *PendingMessage) mayStillEnd(sub *record.Subscription, now queue.Millis) bool {
+	return m.State == PendingInFlight || m.Claimed && sub.JobQueue && now.Sub(m.NextAttempt) < queue.MaxJobTimeout
 }
 
 // stateInLog corrects a result of stateInCursor for a message that has expired, was dropped or is filtered out.
 func stateInLog(ctx context.Context, v *logview.View, sub *record.Subscription, msg PendingMessage, byKey bool) (PendingMessage, error) {
 	id := msg.ID
 	exists, err := describe(ctx, v, &msg)
-	if err != nil || msg.mayStillEnd(sub) {
+	if err != nil || msg.mayStillEnd(sub, v.Now) {
 		return msg, err
 	}
-	notStored := PendingMessage{ID: id, State: MessageNotStored, Visible: msg.Visible, Created: msg.Created, Dropped: msg.State != MessageFinished}
+	notStored := PendingMessage{ID: id, State: MessageNotStored, Visible: msg.Visible, Created: msg.Created}
 	if !exists {
 		return notStored, nil
 	}
@@ -95,8 +95,7 @@ func (s *Service) stateInCursor(ctx context.Context, g cursors.LeafSearch, id qu
 	sub := g.Subscription
 	finished := PendingMessage{ID: id, State: MessageFinished}
 	passed := hasPassed(sub, g.Segment, id.Offset)
-	isPurged := sub.JobQueue && !hasPassed(sub, g.Segment, queue.MaxOffset) // a purge keeps claims too
-	if passed && !sub.Kept.MayBeIn(g.Segment.ID) && !isPurged {
+	if passed && !sub.Kept.MayBeIn(g.Segment.ID) && (!sub.JobQueue || sub.StartsAfter(g.Segment)) { // a purge keeps claims too
 		return finished, false, nil
 	}
 	cur, byKey, err := s.findRecord(ctx, g, id.Offset)
@@ -113,7 +112,7 @@ func (s *Service) stateInCursor(ctx context.Context, g cursors.LeafSearch, id qu
 		return finished, byKey, nil
 	}
 	msg := found[0].message(id.Segment, id.Offset)
-	if passed && !msg.mayStillEnd(sub) {
+	if passed && !msg.mayStillEnd(sub, s.Clock.Millis()) {
 		return finished, byKey, nil
 	}
 	return msg, byKey, nil

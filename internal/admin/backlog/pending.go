@@ -46,8 +46,6 @@ type PendingMessage struct {
 	JobID   string
 	// Started is when the claim of a job in flight began, less the time that its attempt had run before a postponement.
 	Started queue.Millis
-	// Dropped says that a message which is MessageNotStored had not been finished.
-	Dropped bool
 	// Claimed is set if a claim has the message, even an expired one.
 	Claimed bool
 	// ClaimExpires is set while the message is in flight.

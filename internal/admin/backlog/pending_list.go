@@ -80,6 +80,11 @@ func (s *Service) ListPending(ctx context.Context, q PendingQuery) (PendingPage,
 	for _, seg := range segs {
 		v := s.Views.NewView(m, seg, w.now).ForSubscription(sub)
 		described, err := describeAll(ctx, v, found[seg.ID])
+		for i := 0; i < len(described) && err == nil; i++ {
+			if msg := &described[i]; sub.JobQueue && msg.ID.Offset < sub.Cut[seg.ID] { // it runs on after a purge or a seek
+				_, err = describe(ctx, s.Views.NewView(m, seg, w.now), msg)
+			}
+		}
 		if err == nil {
 			err = explainInFlight(ctx, v, sub, overdue, records[seg.ID], described)
 		}

@@ -227,9 +227,8 @@ func (c *blockCancel) findRecord(ctx context.Context) (_ *record.Cursor, jobs []
 	passed := record.OffsetRange{Hi: sub.Cut[seg.ID]}
 	if sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID) {
 		passed.Hi = queue.MaxOffset
-	} else { // the cursor knows which of the jobs that a seek or a purge has passed are still running
-		passed.Lo = min(first.Next, passed.Hi)
 	}
+	passed.Lo = min(first.Next, passed.Hi) // the cursor knows which of the jobs that a seek or a purge has passed are still running
 	jobs = pendingIn([]record.OffsetRange{passed})
 	if len(jobs) > 0 {
 		return nil, jobs, nil

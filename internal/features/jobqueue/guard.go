@@ -48,6 +48,13 @@ func (guard) CheckConfig(sub *record.Subscription, c *topics.SubscriptionConfig)
 }
 
 func (g guard) SubscriptionChanged(ctx context.Context, m *catalog.Map, old, next *record.Subscription) ([]meta.Op, error) {
+	beginsReplay := old.Seek == nil && next.Seek != nil && next.Seek.Rewinds
+	if beginsReplay && next.JobQueue && m.Topic.Config.Attributes[record.BackfillCancelled] != "" { // its cancelled jobs have no marks
+		return nil, &queue.Error{
+			Op: "seek subscription", Subject: next.Name, Kind: queue.KindConflict, Code: queue.CodeConflict,
+			Message: "the backfill was cancelled, and a seek would run its cancelled jobs; run them as a new backfill",
+		}
+	}
 	if next.JobQueue && next.ResultLookup > old.ResultLookup {
 		next.SetOutcomesSince(next.Modified)
 	}

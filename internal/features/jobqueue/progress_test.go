@@ -128,6 +128,9 @@ func TestCopiedHeadersHaveNoEffect(t *testing.T) {
 				jobs := f.claim(2)
 				f.want("the checkpoints and another header", []any{progressOf(jobs), jobs[0].Headers.Map()["trace"]}, "[[- -] kept]")
 				f.want("the copied ID", jobs[0].Headers.Map()[queue.HeaderJobID], "")
+				read, err := f.LogRead.NewGetter(f.Topic(f.name), nil).Get(f.t.Context(), jobs[0].ID)
+				f.Must(err)
+				f.want("the copied ID in a read", f.messagesOf(consume.Claimed{Deliveries: []logview.Delivery{read}})[0].Headers.Map()[queue.HeaderJobID], "")
 				firstIDOfResult := func(id string, job wire.Delivered) string {
 					f.want("the ack", f.succeed(job.Receipt), "ok")
 					outcome, err := f.Lookup.Get(f.t.Context(), lookup.Request{ResultTopic: f.name + wire.ResultsSuffix, Topic: f.name, Subscription: workers, ID: id})

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/background/maintenance"
+	"github.com/spillway-mq/spillway/internal/background/scale"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/jobqueue"
@@ -106,6 +107,10 @@ func TestSuccessNeverBecomesARemoval(t *testing.T) {
 			f.Must(f.Topics.UpdateSubscription(f.t.Context(), f.name, workers, settings{ResultLookup: new((30 * day).Seconds())}))
 			f.compactAfter(lookupTime)
 		},
+		"seek over a freed job": func(f *fixture, _ []string) {
+			f.compactAfter(lookupTime + day)
+			f.seek()
+		},
 		"new subscription": func(f *fixture, _ []string) {
 			f.Must(f.Topics.DeleteSubscription(f.t.Context(), f.name, workers))
 			config := wire.JobQueueConfig{Subscription: settings{Start: new(wire.Position)}}
@@ -165,6 +170,22 @@ func TestRunningJobStaysPendingThroughAPurge(t *testing.T) {
 	})
 }
 
+func TestJobRunsOnInAPurgedSegmentThatIsSealed(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		ids := f.submit(3, "")
+		r := receiptsOf(f.claim(3)...)
+		f.Must(f.Consume.Extend(f.t.Context(), f.name, workers, r, 3*time.Hour))
+		f.Must(f.Scale.Split(f.t.Context(), scale.SplitRequest{Topic: f.name, Segment: r[0].Segment}))
+		f.Must(f.Delay.Purge(f.t.Context(), f.name))
+		f.compactAfter(time.Minute)
+		f.wantStates(ids, "pending running", "pending running", "pending running")
+		f.cancelRunning(ids[1])
+		f.want("the ack", f.ack(r[0]), "ok")
+		f.Advance(day)
+		f.wantStates(ids, "succeeded", "cancelled", "removed purged")
+	})
+}
+
 func TestJobsOfACancelledBackfillAreCancelled(t *testing.T) {
 	runOnEachProfile(t, settings{}, func(f *fixture) {
 		f.name = "list"
@@ -175,6 +196,8 @@ func TestJobsOfACancelledBackfillAreCancelled(t *testing.T) {
 		f.purge()
 		f.wantStates(ids, "succeeded", "cancelled")
 		f.wantCounts("1 succeeded, 1 cancelled")
+		_, err := f.Topics.Seek(f.t.Context(), f.name, workers, topics.Start{})
+		f.want("a seek backwards", queue.CodeOf(err), queue.CodeConflict)
 	})
 }
 

@@ -84,10 +84,10 @@ func (q *searcher) searchNewest(ctx context.Context, m *catalog.Map, req *PeekRe
 		}
 		if len(rest) > 0 {
 			next := rest[0]
-			return p.result(ctx, req, next.cursor(), next.step.examined+uint64(next.step.Hi-next.Hi))
+			return p.result(ctx, m, req, next.cursor(), next.step.examined+uint64(next.step.Hi-next.Hi))
 		}
 	}
-	return p.result(ctx, req, walk.cursor(), q.examined)
+	return p.result(ctx, m, req, walk.cursor(), q.examined)
 }
 
 // candidatesOf reads the indexes of a wave in parallel, and returns its candidates, the newest first.
@@ -182,8 +182,8 @@ func (p *newestPage) compareText(ctx context.Context, candidates []candidate) (f
 }
 
 // result reads the bodies of the matches.
-func (p *newestPage) result(ctx context.Context, req *PeekRequest, next string, examined uint64) (Peeked, error) {
-	bodies, err := p.q.s.fetchCandidates(ctx, p.matches, peekedForm(req.BodyBytes))
+func (p *newestPage) result(ctx context.Context, m *catalog.Map, req *PeekRequest, next string, examined uint64) (Peeked, error) {
+	bodies, err := p.q.s.fetchCandidates(ctx, p.matches, peekedForm(req.BodyBytes).in(m))
 	page := Peeked{Next: next, Examined: examined, backward: p.matches}
 	for _, c := range p.matches {
 		if d, readable := bodies[c.id()]; readable {

@@ -319,6 +319,14 @@ type bodyForm struct {
 	// uploadsByReference gives a URL to each body of at least minUploadBytes that is an object of its own.
 	uploadsByReference bool
 	minUploadBytes     int64
+	// ownJobIDs is as logview.Delivery.HasOwnJobID.
+	ownJobIDs bool
+}
+
+// in returns the form for the messages of a topic.
+func (f bodyForm) in(m *catalog.Map) bodyForm {
+	f.ownJobIDs = logview.AssignsJobIDs(m.Topic)
+	return f
 }
 
 // peekedForm keeps a listing from moving files. A small upload stays inline, because its download would cost a request.
@@ -349,7 +357,7 @@ func (s *Service) readFrom(ctx context.Context, sc *cursors.Scanner, from queue.
 	if err != nil {
 		return readResult{}, err
 	}
-	fetches, err := s.fetchRuns(ctx, sel.Runs, form)
+	fetches, err := s.fetchRuns(ctx, sel.Runs, form.in(sc.View.Map))
 	if err != nil {
 		return readResult{}, err
 	}
@@ -375,7 +383,7 @@ func (s *Service) fetchRuns(ctx context.Context, runs []logview.Run, form bodyFo
 			return nil, f.Err
 		}
 		for i := range f.Deliveries {
-			f.Deliveries[i].Segment = f.Run.Segment
+			f.Deliveries[i].Segment, f.Deliveries[i].HasOwnJobID = f.Run.Segment, form.ownJobIDs
 		}
 	}
 	return fetches, nil

@@ -123,7 +123,7 @@ func (q *searcher) page(ctx context.Context, m *catalog.Map, req *PeekRequest) (
 	if page.Next, err = q.searchTopic(ctx, m, req); err != nil {
 		return Peeked{}, err
 	}
-	fetches, err := q.s.fetchRuns(ctx, sel.Runs, peekedForm(req.BodyBytes))
+	fetches, err := q.s.fetchRuns(ctx, sel.Runs, peekedForm(req.BodyBytes).in(m))
 	for _, f := range fetches {
 		first := len(page.Deliveries)
 		page.Deliveries = append(page.Deliveries, f.Deliveries...)

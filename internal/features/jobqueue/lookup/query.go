@@ -96,6 +96,11 @@ func (q *query) step(ctx context.Context) (out Outcome, _ error) {
 		return Outcome{}, err
 	}
 	out.Topic, out.Subscription, out.Submitted = q.topic, q.sub, cmp.Or(q.submitted, out.Submitted)
+	for _, at := range []*queue.Millis{&out.Started, &out.Ended} {
+		if *at != 0 { // it is from another clock, or from the beginning of a claim that has waited
+			*at = max(*at, out.Submitted)
+		}
+	}
 	if out.Progress == nil { // a retry continues from the checkpoint
 		out.Progress = q.progress
 	} else if out.State == "" && q.sub.JobQueue {

@@ -44,10 +44,8 @@ func (q *query) withoutRecord(ctx context.Context, seg *record.Segment, msg back
 	case seg == nil:
 		return q.forgotten(detailLookupEnded), nil
 	}
-	if !msg.Dropped {
-		if certain, err := q.wouldHaveRecord(ctx, seg, msg, index); !certain {
-			return q.forgotten(detailLookupEnded), err
-		}
+	if certain, err := q.wouldHaveRecord(ctx, seg, msg, index); !certain {
+		return q.forgotten(detailLookupEnded), err
 	}
 	return q.whyRemoved(seg, msg), nil
 }

@@ -113,8 +113,8 @@ func (r *Result) message(source *catalog.Map, sub *record.Subscription) produce.
 	headers[queue.HeaderResultSubscription] = sub.Name
 	headers[queue.HeaderResultSourceID] = r.JobID().String()
 	headers[queue.HeaderHops] = strconv.Itoa(r.Job.Hops + 1)
-	delete(headers, queue.HeaderJobID) // the handler may have copied it from another job
-	if r.Job.FirstID != "" || sub.JobQueue {
+	delete(headers, queue.HeaderJobID)                             // the handler may have copied it from another job
+	if r.Job.FirstID != "" || sub.JobQueue && r.Job.Created != 0 { // without its message, a job may have had another ID
 		headers[queue.HeaderJobID] = cmp.Or(r.Job.FirstID, r.JobID().String())
 	}
 	// A container or a script has no context of its own to send.
