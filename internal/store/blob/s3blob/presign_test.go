@@ -251,7 +251,7 @@ func tamperedURLs(t *testing.T, e endpoint) {
 		{"part: another number", url(part(), "partNumber=2", "partNumber=1"), data, 403},
 		{"part: shorter", part(), data[:8], 403},
 		{"part: other bytes and their checksum", header(part(), checksumHeader, sumOf(other)), other, 403},
-		{"part: as an abort", method(part(), http.MethodDelete), nil, 403},
+		{"part: as an abort", method(url(part(), "partNumber=2", "unused=2"), http.MethodDelete), nil, 403},
 		{"get: another key", url(get(s, expires), "batches", "segments"), nil, 403},
 		{"get: signature", url(get(s, expires), "X-Amz-Signature=", "X-Amz-Signature=0"), nil, 403},
 		{"get: later expiry", url(get(s, expires), "X-Amz-Expires=", "X-Amz-Expires=1"), nil, 403},
