@@ -98,7 +98,9 @@ func (j *queueJob) verifyStatuses() error {
 			want = "the key " + j.key
 		case s.Detail != "" || pending != (s.Phase != ""):
 			want = "no detail, and a phase only while it is pending"
-		case i >= 0 && s.State != client.JobCancelled && (s.Phase != client.PhaseRunning || s.Attempts != j.runs[i].attempt || s.MessageID != j.runs[i].messageID):
+		case !hasTimesInOrder(s):
+			want = fmt.Sprintf("times that are in order and fit the state, not %v, %v and %v", s.Submitted, s.Started, s.Ended)
+		case i >= 0 && s.State != client.JobCancelled && !j.runs[i].isShownBy(s):
 			want = j.runs[i].String()
 		case pending && o.ended.time.Before(due) && s.Phase != client.PhaseDelayed:
 			want = "delayed"
@@ -112,6 +114,17 @@ func (j *queueJob) verifyStatuses() error {
 		return fmt.Errorf("%w: want %s in %s", ErrLookup, want, o)
 	}
 	return nil
+}
+
+func (r *run) isShownBy(s *client.JobStatus) bool {
+	return s.Phase == client.PhaseRunning && s.Attempts == r.attempt && s.MessageID == r.messageID
+}
+
+// hasTimesInOrder reports whether a status has the time of its submit, and none of a start or an end before that.
+func hasTimesInOrder(s *client.JobStatus) bool {
+	follows := func(at time.Time) bool { return at.IsZero() || !at.Before(s.Submitted) }
+	hasEnded := s.State != client.JobPending
+	return !s.Submitted.IsZero() && follows(s.Started) && follows(s.Ended) && hasEnded != s.Ended.IsZero() && (!hasEnded || s.Started.IsZero())
 }
 
 // verifyProgress checks the progress in each delivery and status.
@@ -182,7 +195,8 @@ func (r *run) String() string {
 func (o observation) String() string {
 	text := fmt.Sprintf("%s %s: %s", o.source, o.span, o.state)
 	if s := o.status; s != nil {
-		text += fmt.Sprintf(" %s (%s, key %q, %d attempts, progress %q, reason %q, detail %q)", s.Phase, s.MessageID, s.Key, s.Attempts, s.Progress, s.Reason, s.Detail)
+		text += fmt.Sprintf(" %s (%s, key %q, %d attempts, progress %q, reason %q, detail %q)",
+			s.Phase, s.MessageID, s.Key, s.Attempts, s.Progress, s.Reason, s.Detail)
 	}
 	if o.cancel != nil {
 		text += fmt.Sprintf(" %+v", *o.cancel)
