@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +37,8 @@ const (
 	tick = 100 * time.Millisecond
 	// The leader and the compactor run more often than in a deployment, so that they meet the load.
 	leaderInterval, compactorInterval = 3 * time.Second, 10 * time.Second
+	// idleInterval replaces these intervals while hours pass.
+	idleInterval = 30 * time.Minute
 )
 
 var errCrashed = errors.New("the process has crashed")
@@ -47,6 +50,8 @@ type deployment struct {
 	profile system.Profile
 	records meta.Store
 	running tasks.Group
+	// idleUntil is the end of the last idleFor, in Unix nanoseconds.
+	idleUntil atomic.Int64
 
 	mu        sync.Mutex // guards the fields below, and process.requests
 	random    *rand.Rand
@@ -87,10 +92,23 @@ func newDeployment(t *testing.T) *deployment {
 
 func (d *deployment) every(interval time.Duration, run func(*process)) {
 	d.running.Go(func() {
-		for backoff.Sleep(d.ctx, interval) == nil {
+		for d.sleep(interval) {
 			_ = d.onProcess(run) // a crash ends the run
 		}
 	})
+}
+
+// sleep separates two runs of a loop, and reports whether the test is still running.
+func (d *deployment) sleep(interval time.Duration) bool {
+	idle := min(idleInterval, time.Until(time.Unix(0, d.idleUntil.Load())))
+	return backoff.Sleep(d.ctx, max(interval, idle)) == nil
+}
+
+// idleFor lets hours pass cheaply, and then deletes the expired records, as a real store would have.
+func (d *deployment) idleFor(duration time.Duration) {
+	d.idleUntil.Store(time.Now().Add(duration).UnixNano())
+	time.Sleep(duration)
+	d.Records.Sweep(now())
 }
 
 // setFaulty replaces all processes with ones that have faults, or none. It returns when the old ones have ended.
@@ -176,7 +194,7 @@ func (d *deployment) startProcess() *process {
 	p.ctx, cancel = context.WithCancel(d.ctx)
 	d.processes = append(d.processes, p)
 	d.running.Go(func() {
-		for !p.plan.Crashed() && backoff.Sleep(d.ctx, tick) == nil {
+		for !p.plan.Crashed() && d.sleep(tick) {
 			p.plan.Release()
 		}
 		cancel()
