@@ -376,7 +376,7 @@ func (l *backupLedger) readAcks(ctx context.Context, c *client.Client, messages 
 			continue
 		}
 		requests.Go(func() error {
-			status, err := c.GetMessageStatus(ctx, backupTopic, backupSubscription, m.id)
+			status, err := c.GetMessageStatus(ctx, backupTopic, backupSubscription, m.id.String())
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			finished[m] = err == nil && status.State == wire.MessageFinished
