@@ -92,6 +92,11 @@ func (q *query) step(ctx context.Context) (out Outcome, _ error) {
 		out, err = read(ctx)
 		return err
 	})
+	if queue.CodeOf(err) == queue.CodeMessageNotFound {
+		if found, err := q.findContinued(ctx); found || err != nil {
+			return Outcome{}, err
+		}
+	}
 	if err != nil {
 		return Outcome{}, err
 	}
