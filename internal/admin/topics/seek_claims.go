@@ -63,7 +63,8 @@ func unpassedSegments(ctx context.Context, m *catalog.Map, sub *record.Subscript
 		return nil, nil, err
 	}
 	return view, slices.DeleteFunc(slices.Clone(view.Segments), func(seg *record.Segment) bool {
-		return sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID)
+		// A segment that a purge has emptied counts as drained even while its jobs run.
+		return sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID) && !sub.JobQueue
 	}), nil
 }
 

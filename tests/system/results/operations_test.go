@@ -13,7 +13,6 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -343,12 +342,7 @@ func (m *model) seek(to string) {
 	m.noteAll("seek to " + to)
 	must[struct{}](m, http.MethodPost, workersPath+"/seek", wire.SeekRequest{To: &wire.Position{Word: to}})
 	m.hasSought = true
-	open := m.openSegments()
 	for _, j := range m.jobs {
-		hasRun := func(s wire.Segment) bool { return strings.HasPrefix(j.holder.ID, string(s.ID)) }
-		if j.isHeld() && j.mayBeGone() && !slices.ContainsFunc(open, hasRun) { // a seek keeps no claims in a sealed segment that is empty
-			j.holder = nil
-		}
 		j.checkpoints, j.recorded = append(j.checkpoints, ""), false
 		j.purged, j.mayReplay = j.truncated || to == "latest", to == "earliest"
 		m.observe(j)
