@@ -347,7 +347,7 @@ func TestRedriveKeepsItsRateUntilCanceled(t *testing.T) {
 		}
 		fx.Must(fx.Redrive.Cancel(fx.T.Context(), "dead", id))
 		time.Sleep(time.Minute)
-		fx.finishRedrive(id, "canceled 40/0/0/50")
+		fx.finishRedrive(id, "cancelled 40/0/0/50")
 		fx.redrive(record.RedriveConfig{}, "done 50/0/0/0")
 		fx.wantDelivered("t", "s", sent)
 	})

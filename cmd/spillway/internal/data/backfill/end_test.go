@@ -37,7 +37,7 @@ func TestCancelResumesAfterAKillInEachRequest(t *testing.T) {
 		f.must(cancel(t.Context(), f.client))
 		f.must(send(t.Context(), f.client, name, jobs, Options{}))
 		if got := f.waitForEnd(name); got.State != wire.JobQueueCancelled || got.Totals != (wire.Totals{Cancelled: 2}) || got.NotSent != 3 {
-			t.Errorf("got %+v, want a canceled backfill with 2 jobs cancelled and 3 not sent", got)
+			t.Errorf("got %+v, want a cancelled backfill with 2 jobs cancelled and 3 not sent", got)
 		}
 		f.wantJobs(name, messages[:2])
 		f.wantAnnouncements(name, 1)
@@ -54,7 +54,7 @@ func TestCancelDoesNotWaitForRunningJobs(t *testing.T) {
 	f.must(err)
 	f.must(b.Cancel(t.Context()))
 	if got := f.waitForEnd("jobs"); got.State != wire.JobQueueCancelled || got.Totals != (wire.Totals{Cancelled: 5}) {
-		t.Errorf("got %+v, want a canceled backfill with 5 jobs cancelled", got)
+		t.Errorf("got %+v, want a cancelled backfill with 5 jobs cancelled", got)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestCancelAnnouncesTheEndOfAnOlderIncompleteSetup(t *testing.T) {
 	f.storeOlder("jobs", f.jobs(numberedJobs(5)...), 1)
 	f.must(f.open("jobs").Cancel(t.Context()))
 	if got := f.waitForEnd("jobs"); got.State != wire.JobQueueCancelled || got.NotSent != 5 {
-		t.Errorf("got %+v, want a canceled backfill with 5 jobs not sent", got)
+		t.Errorf("got %+v, want a cancelled backfill with 5 jobs not sent", got)
 	}
 	f.wantAnnouncements("jobs", 1)
 	if names := f.topicNames("jobs"); !slices.Contains(names, "jobs.dead") {
