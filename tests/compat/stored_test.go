@@ -180,6 +180,9 @@ func diff(path string, want, got any) (out []string) {
 	case map[string]any:
 		got, _ := got.(map[string]any)
 		for name, value := range want {
+			if name == "job_id" && got["message_id"] != nil { // a lookup's field was renamed
+				name = "message_id"
+			}
 			out = append(out, diff(path+"."+name, value, got[name])...)
 		}
 	case []any:
