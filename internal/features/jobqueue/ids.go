@@ -23,7 +23,8 @@ import (
 func (s *Service) WithMessage(ctx context.Context, topic, id string, stored func(queue.MessageID) error, delayed func(queue.DelayedID) error) error {
 	first, notFound := queue.ParseMessageID(id)
 	if notFound == nil {
-		if notFound = stored(first); queue.CodeOf(notFound) != queue.CodeMessageNotFound {
+		notFound = stored(first)
+		if queue.CodeOf(notFound) != queue.CodeMessageNotFound {
 			return notFound
 		}
 	} else if !isDelayedID(id) {

@@ -133,7 +133,8 @@ func (m *model) checkState(j *job, state string) {
 		j.require(state == j.outcome, "the outcome has changed from %s to %s", j.outcome, state)
 	}
 	j.require(!j.isHeld() || j.cancelled || state == wire.JobPending, "a running job is %s", state)
-	if j.state = state; state != stateUnknown {
+	j.state = state
+	if state != stateUnknown {
 		j.outcome = state
 	}
 }

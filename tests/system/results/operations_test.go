@@ -85,7 +85,8 @@ func newModel(t *testing.T, workers wire.SubscriptionConfig) *model {
 // call returns a response, or the error with which the server has refused the request. It repeats one that can be retried.
 func call[T any](m *model, method, path string, body any) (out T, refusal *wire.Error) {
 	in, err := json.Marshal(body)
-	if m.d.Must(err); body == nil {
+	m.d.Must(err)
+	if body == nil {
 		in = nil
 	}
 	for range 20 {
@@ -101,7 +102,8 @@ func call[T any](m *model, method, path string, body any) (out T, refusal *wire.
 		}
 		var answer struct{ Error *wire.Error }
 		m.d.Must(json.Unmarshal(text, &answer))
-		if refusal = answer.Error; !refusal.Retryable {
+		refusal = answer.Error
+		if !refusal.Retryable {
 			break
 		}
 		time.Sleep(time.Second)
@@ -139,8 +141,20 @@ func (m *model) operate() {
 		count int
 		do    func()
 	}{
-		{10, m.submit}, {20, m.claimSome}, {30, m.settleOne}, {4, m.settleAgain}, {10, m.report}, {5, m.cancel}, {8, m.retry}, {2, m.editDelayed},
-		{5, m.wait}, {2, m.reshape}, {1, m.checkPendingList}, {1, m.purgeWorkers}, {1, m.purgeTopic}, {1, m.seekSomewhere},
+		{10, m.submit},
+		{20, m.claimSome},
+		{30, m.settleOne},
+		{4, m.settleAgain},
+		{10, m.report},
+		{5, m.cancel},
+		{8, m.retry},
+		{2, m.editDelayed},
+		{5, m.wait},
+		{2, m.reshape},
+		{1, m.checkPendingList},
+		{1, m.purgeWorkers},
+		{1, m.purgeTopic},
+		{1, m.seekSomewhere},
 	} {
 		deck = append(deck, slices.Repeat([]func(){card.do}, card.count)...)
 	}
@@ -168,7 +182,8 @@ func (m *model) submit() {
 		if delay > 0 {
 			in.Delay, j.due = new(delay.Seconds()), j.sendBegan.Add(delay)
 		}
-		if j.expires = m.oneIn(10); j.expires {
+		j.expires = m.oneIn(10)
+		if j.expires {
 			in.TTL = new((delay + 3*time.Second).Seconds())
 		}
 		j.key, request.Messages, jobs = in.Key, append(request.Messages, in), append(jobs, j)

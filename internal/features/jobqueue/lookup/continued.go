@@ -21,7 +21,8 @@ func (q *query) findContinued(ctx context.Context) (found bool, _ error) {
 		if len(page.Deliveries) > 0 {
 			q.job, q.forwarded = queue.MessageID{Segment: page.Deliveries[0].Segment, Offset: page.Deliveries[0].Offset}, true
 		}
-		if req.Cursor = page.Next; q.forwarded || page.Next == "" || err != nil {
+		req.Cursor = page.Next
+		if q.forwarded || page.Next == "" || err != nil {
 			return q.forwarded, err
 		}
 	}

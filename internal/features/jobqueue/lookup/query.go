@@ -176,7 +176,8 @@ func (q *query) readDelayedEntry(ctx context.Context, index *snapshot) (Outcome,
 	case err != nil:
 		return Outcome{}, err
 	}
-	if q.submitted = loc.Submitted(); loc.Expired(now) {
+	q.submitted = loc.Submitted()
+	if loc.Expired(now) {
 		return q.removed(wire.RemovedExpired, detailExpired), q.confirm(ctx, index)
 	}
 	q.edited = loc.Place()

@@ -41,7 +41,8 @@ func codeTimeMarks(c *coder, marks *[]timeMark) {
 
 func (s *Segment) timeMarks() (marks []timeMark) {
 	c := &coder{b: []byte(s.Advisory.Get(timeMarksTag)), reading: true}
-	if codeTimeMarks(c, &marks); c.end() != nil {
+	codeTimeMarks(c, &marks)
+	if c.end() != nil {
 		return nil
 	}
 	return marks
