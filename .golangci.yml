@@ -140,7 +140,7 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/store/**", "!$test", "!**/metatest/**", "!**/blobtest/**"] # the conformance suites are tests
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "store imports only lib"}]
-          allow: [*queue, *lib, &store github.com/spillway-mq/spillway/internal/store]
+          allow: [*queue, *batch, *lib, &store github.com/spillway-mq/spillway/internal/store]
         # The engine's layers. The lowest is the rule core, below.
         admin:
           list-mode: lax

@@ -37,7 +37,12 @@ func TestJobKeepsItsIDThroughADelayAndARetry(t *testing.T) {
 			return m.JobID(), nil
 		}))
 	}()
-	defer func() { stop(); <-stopped }()
+	defer func() {
+		stop()
+		if err := <-stopped; err != nil {
+			t.Errorf("the worker has ended with %v", err)
+		}
+	}()
 	if err := <-failures; !strings.HasPrefix(err.Error(), "job "+job.ID+": ") {
 		t.Errorf("the failure is reported as %q", err)
 	}
