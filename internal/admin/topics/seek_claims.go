@@ -260,7 +260,7 @@ func (c *claimMover) plan(ctx context.Context, old []*record.Cursor) (ops []meta
 	if err != nil {
 		return nil, err
 	}
-	if first.Next == 0 || first.EstimatedSize() > maxKeptRecordBytes { // as above
+	if first.Next == 0 || first.EstimatedSize() > maxKeptRecordBytes { // failing would stop the subscription
 		return ops, nil
 	}
 	ops = append(ops, meta.Put{Record: first, If: unchanged, Version: meta.NewVersion(c.s.ids)})

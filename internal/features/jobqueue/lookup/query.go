@@ -102,7 +102,7 @@ func (q *query) step(ctx context.Context) (out Outcome, _ error) {
 	}
 	out.Topic, out.Subscription, out.Submitted = q.topic, q.sub, cmp.Or(q.submitted, out.Submitted)
 	for _, at := range []*queue.Millis{&out.Started, &out.Ended} {
-		if *at != 0 { // it is from another clock, or from the beginning of a claim that has waited
+		if *at != 0 { // clock skew, or a claim that read its clock before the send, can make it earlier
 			*at = max(*at, out.Submitted)
 		}
 	}

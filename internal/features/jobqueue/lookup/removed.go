@@ -12,10 +12,11 @@ import (
 
 // This file describes the jobs that have left their subscription without a record of their outcome (docs/internals/results.md#removed-jobs).
 
-// stateUnknown is the state of a job in a job queue whose outcome is no longer kept. Only a message's status reports it. A lookup fails.
+// stateUnknown is the state of a job in a job queue whose outcome is no longer kept. A message's status reports it, and a lookup
+// returns an error instead.
 const stateUnknown = "unknown"
 
-// removed returns the outcome of a job that has ended without having succeeded or failed. Only a job queue can be sure of that.
+// removed returns the outcome of a job that has ended without having succeeded or failed. Outside a job queue, that is wire.JobFinished.
 func (q *query) removed(reason, detail string) Outcome {
 	if !q.sub.JobQueue {
 		return Outcome{State: wire.JobFinished, Job: q.job, Detail: detail}
@@ -52,7 +53,7 @@ func (q *query) withoutRecord(ctx context.Context, seg *record.Segment, msg back
 
 // wouldHaveRecord reports whether the job would still have a record, had it ended in any other way than by removal.
 func (q *query) wouldHaveRecord(ctx context.Context, seg *record.Segment, msg backlog.PendingMessage, index *snapshot) (bool, error) {
-	if q.sub.Policy().Forwards || index.mayBeReplaced && q.sub.Policy().MayReplay { // a forward that fails in part records none of its step
+	if q.sub.Policy().Forwards || index.mayBeReplaced && q.sub.Policy().MayReplay { // a forward writes no records for a batch that has partly failed
 		return false, nil
 	}
 	now := q.Clock.Millis()
@@ -65,7 +66,7 @@ func (q *query) wouldHaveRecord(ctx context.Context, seg *record.Segment, msg ba
 	if msg.Created != 0 {
 		return isKept(msg.Visible), nil
 	}
-	// A purge hides a ref some time before the compactor deletes it, and marks its time in the segment.
+	// A purge hides the ref at once, but the segment gets its time mark only when the compactor deletes the ref. Until then, read the ref.
 	loc, stored, err := q.Views.NewView(q.topic, seg, now).RefAt(ctx, q.job.Offset)
 	if logview.IsUnreadable(err) {
 		return false, nil
