@@ -104,7 +104,7 @@ class BaseJob:
 
 
 class Job(BaseJob):
-    """A job of a JobQueue. Its methods raise JobUnknownError if the queue does not know the ID, or no longer."""
+    """A job of a JobQueue. Its methods raise JobUnknownError if the queue does not know the ID or its outcome."""
 
     def status(self) -> JobStatus:
         """Returns how the job is doing."""
