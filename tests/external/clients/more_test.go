@@ -29,7 +29,9 @@ func TestMoreSpringOnSNS(t *testing.T) {
 	tools, _, _ := installed(t)
 	_, env := sqsServer(t)
 	dir, jars := t.TempDir(), tools+"/java_sns/*"
-	run(t, "sns/java", []string{"javac", "-Xlint:all,-classfile,-processing", "-Werror", "-cp", jars, "-d", dir, "WithSpring.java"})
+	run(t, "sns/java", []string{
+		"javac", "-Xlint:all,-classfile,-processing", "-Werror", "-cp", jars, "-d", dir, "WithSpring.java", "SpillwayMessageManager.java",
+	})
 	run(t, dir, []string{"java", "-cp", jars + ":.", "WithSpring"}, env...)
 }
 

@@ -7,13 +7,17 @@ import java.util.*;
 import java.util.concurrent.*;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.context.annotation.Import;
 import org.springframework.messaging.handler.annotation.Header;
 import org.springframework.stereotype.Controller;
 import org.springframework.web.bind.annotation.RequestMapping;
+import org.springframework.web.client.*;
 import software.amazon.awssdk.services.sns.SnsClient;
+import software.amazon.awssdk.services.sqs.SqsAsyncClient;
 
 /** Spring Cloud AWS publishes to queue listeners and to an HTTP controller, through a Spillway server at AWS_ENDPOINT_URL. */
 @EnableAutoConfiguration
+@Import(SpillwayMessageManager.class)
 @Controller
 @RequestMapping("/orders")
 public class WithSpring {
@@ -87,13 +91,46 @@ public class WithSpring {
     expect(List.of("a", "b", "c"), take(3));
   }
 
+  /** The controller must accept a real envelope, and reject it with a changed message or with a certificate from another server. */
+  private static void forgeries(SnsClient sns, SqsAsyncClient sqs, String port) throws InterruptedException {
+    var topic = sns.createTopic(t -> t.name("signed")).topicArn();
+    var queue = sqs.createQueue(q -> q.queueName("signed")).join().queueUrl();
+    subscribe(sns, topic, "signed", Map.of());
+    sns.publish(p -> p.topicArn(topic).subject("third").message("genuine"));
+    var envelope = sqs.receiveMessage(r -> r.queueUrl(queue).waitTimeSeconds(20)).join().messages().getFirst().body();
+
+    var self = "http://127.0.0.1:" + port;
+    var controller = RestClient.builder().baseUrl(self + "/orders").defaultHeader("x-amz-sns-message-type", "Notification").build();
+    expectRejected(controller, envelope.replace("genuine", "forged"), "signature did not match");
+    expectRejected(controller, envelope.replace(System.getenv("AWS_ENDPOINT_URL"), self), "untrusted certificate URL");
+    controller.post().body(envelope).retrieve().toBodilessEntity();
+    expect(List.of("http genuine third"), take(1));
+  }
+
+  private static void expectRejected(RestClient controller, String envelope, String reason) {
+    try {
+      controller.post().body(envelope).retrieve().toBodilessEntity();
+      throw new AssertionError("accepted " + envelope);
+    } catch (RestClientResponseException refusal) {
+      if (!refusal.getResponseBodyAsString().contains(reason)) throw refusal;
+    }
+  }
+
   public static void main(String[] args) throws InterruptedException {
-    var endpoint = "--spring.cloud.aws.endpoint=" + System.getenv("AWS_ENDPOINT_URL");
-    try (var context = SpringApplication.run(WithSpring.class, endpoint, "--server.address=127.0.0.1", "--server.port=0")) {
+    String[] settings = {
+      "--spring.cloud.aws.endpoint=" + System.getenv("AWS_ENDPOINT_URL"),
+      "--spillway.url=" + System.getenv("AWS_ENDPOINT_URL"),
+      "--server.address=127.0.0.1",
+      "--server.port=0",
+      "--spring.web.error.include-message=always", // for expectRejected
+    };
+    try (var context = SpringApplication.run(WithSpring.class, settings)) {
       var sns = context.getBean(SnsClient.class);
       var template = context.getBean(SnsTemplate.class);
-      fanOut(sns, template, context.getEnvironment().getProperty("local.server.port"));
+      var port = context.getEnvironment().getProperty("local.server.port");
+      fanOut(sns, template, port);
       fifo(sns, template);
+      forgeries(sns, context.getBean(SqsAsyncClient.class), port);
     }
   }
 }
