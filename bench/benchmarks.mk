@@ -23,12 +23,17 @@ FLOOR ?=
 # `transfers` (bench/results/transfers.md) takes CASES too, and comma-separated clients and the body's size in MiB.
 SDKS ?=
 SIZE ?=
+# Further flags of `tenants` and `tenants-grid` (bench/results/tenants.md): '--tenants 5000 --spread zipf'.
+FLAGS ?=
 
 # $(call bench_run,SERIES) and $(call bench_page,SERIES). Each series keeps its runs in a folder of its own.
 bench_run = $(BIN)/bench run --series $(1) --spillway $(BIN)/spillway --tools .tools/peers --servers .tools/servers --out $(BENCH_OUT)-$(1) \
 	--commit "$$(git describe --always --dirty --tags)" --pairs $(PAIRS) --scale $(SCALE) --peers '$(PEERS)' --workloads '$(WORKLOADS)'
 bench_page = $(BIN)/bench page --series $(1) $(if $(wildcard $(BENCH_OUT)-$(1)/runs.jsonl),,--kept) --out $(BENCH_OUT)-$(1) \
 	--source . --scale $(SCALE)
+# $(call bench_tenants,COMMAND)
+bench_tenants = $(BIN)/bench $(1) --source . --spillway $(BIN)/spillway --tools .tools/peers --servers .tools/servers --out $(BENCH_OUT)-$(1) \
+	--commit "$$(git describe --always --dirty --tags)" --peers '$(PEERS)' --workloads '$(WORKLOADS)'
 
 ##@ Comparisons with other systems
 
@@ -39,6 +44,13 @@ jobs: programs need-node ## compare the SDKs with BullMQ and Celery (PAIRS, SCAL
 	@tools/servers postgresql redis
 	@$(BIN)/bench jobs --source . --spillway $(BIN)/spillway --tools .tools/peers --servers .tools/servers --out $(BENCH_OUT)-jobs \
 		--commit "$$(git describe --always --dirty --tags)" --pairs $(PAIRS) --scale $(SCALE) --peers '$(PEERS)'
+
+.PHONY: tenants
+tenants: programs need-node ## compare tenants' limits with pg-boss and DBOS (PAIRS, SCALE, PEERS, WORKLOADS, FLAGS); takes 25 minutes
+	@tools/clients runtime
+	@tools/peers pg-boss dbos
+	@tools/servers postgresql
+	@$(call bench_tenants,tenants) --pairs $(PAIRS) --scale $(SCALE) $(FLAGS)
 
 .PHONY: peers
 peers: programs ## compare batches with NATS and Kafka (PAIRS, SCALE, PEERS, WORKLOADS); takes 30 minutes and resumes if interrupted
@@ -89,6 +101,12 @@ features: programs need-node ## time each feature of jobs through each interface
 	@tools/servers postgresql
 	@$(BIN)/bench features --source . --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-features \
 		--commit "$$(git describe --always --dirty --tags)" --pairs $(PAIRS) --scale $(SCALE) --cases '$(CASES)'
+
+.PHONY: tenants-grid
+tenants-grid: programs need-node ## run 160 loads with and without a limit for each tenant (PEERS, WORKLOADS, FLAGS); takes 45 minutes
+	@tools/clients runtime
+	@tools/servers postgresql
+	@$(call bench_tenants,tenants-grid) $(FLAGS)
 
 .PHONY: results
 results: programs ## compare jobs with and without results on embedded storage and PostgreSQL (PAIRS, SCALE, PEERS); takes two minutes

@@ -10,8 +10,11 @@
 //	bench suite      measure the start, memory and reset of emulators, and write the table (test-mode.md)
 //	bench transfers  move a large body with each SDK, and print the tables (transfers.md)
 //	bench jobs       compare the SDKs with BullMQ and Celery, and write the tables (jobs.md)
+//	bench tenants    compare the limit for each tenant with pg-boss and DBOS, and write the tables (tenants.md)
 //	bench features   time each feature of jobs through each interface, and write the tables (job-features.md)
 //	bench list       list the peers and workloads
+//
+// bench tenants-grid runs many shapes of load with and without that limit, and writes their table (tenants.md).
 //
 // With --series single, postgres or sqs, run and page cover single messages, the queues on PostgreSQL, or the servers for SQS
 // clients (single.md, postgres.md and sqs.md).

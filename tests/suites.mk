@@ -299,7 +299,7 @@ packaging: ## run the container image (in a chroot if there is no engine) and ve
 
 .PHONY: bench
 bench: need-node ## test the bench module, with a short run of Spillway, NATS, the queues on PostgreSQL, the job queues, their features and the transfers
-	@tools/peers nats bullmq celery
+	@tools/peers nats bullmq celery pg-boss dbos
 	@tools/clients sdks
 	@tools/servers postgresql minio redis
 	@cd bench && go test -tags peers,postgres -count=1 -timeout 10m $(TESTFLAGS) ./...

@@ -47,6 +47,7 @@ type options struct {
 	fleet                                                                        fleet.Options
 	fanOut                                                                       fleet.FanOutOptions
 	steady                                                                       steadyOptions
+	tenants                                                                      tenantOptions
 	kept                                                                         bool
 	stdout, stderr                                                               io.Writer
 }
@@ -73,11 +74,16 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.StringVar(&o.source, "source", "..", "the `folder` of the repository, whose pages get the tables, and from which the accelerated server or the workers are built")
 	flags.StringVar(&o.cases, "cases", "", "steady, transfers, features: `names` of cases, with commas; the command's page in bench/results lists them")
 	addTransferFlags(flags, &o.transfers)
-	addFleetFlags(flags, &o.fleet)
 	addFanOutFlags(flags, &o.fanOut)
 	addSteadyFlags(flags, &o.steady)
 	if len(args) == 0 {
-		return errors.New("specify a command: run, page, fleet, fanout, results, steady, suite, transfers, jobs, features or list")
+		return errors.New("specify a command: run, page, fleet, fanout, results, steady, suite, transfers, jobs, tenants, tenants-grid, features or list")
+	}
+	// Both sets have --rate and --workers.
+	if args[0] == tenantsCommand || args[0] == gridCommand {
+		addTenantFlags(flags, &o.tenants)
+	} else {
+		addFleetFlags(flags, &o.fleet)
 	}
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
@@ -106,6 +112,10 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return o.runTransfers(ctx)
 	case "jobs":
 		return o.runJobs(ctx)
+	case tenantsCommand:
+		return o.runTenants(ctx)
+	case gridCommand:
+		return o.runGrid(ctx)
 	case "features":
 		return o.runFeatures(ctx)
 	case jobfeatures.CallerCommand:
@@ -133,7 +143,11 @@ func choose[T any](list string, all []T, name func(*T) string, isExtra func(*T) 
 	for word := range strings.SplitSeq(list, ",") {
 		at := slices.IndexFunc(all, func(t T) bool { return name(&t) == word })
 		if at < 0 {
-			return nil, fmt.Errorf("there is no %q: bench list", word)
+			names := make([]string, len(all))
+			for i := range all {
+				names[i] = name(&all[i])
+			}
+			return nil, fmt.Errorf("there is no %q: choose from %s", word, strings.Join(names, ", "))
 		}
 		chosen = append(chosen, all[at])
 	}

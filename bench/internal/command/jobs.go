@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/bench/internal/driver"
 	"github.com/spillway-mq/spillway/bench/internal/jobqueues"
 	"github.com/spillway-mq/spillway/bench/internal/machine"
 	"github.com/spillway-mq/spillway/bench/internal/page"
@@ -78,12 +80,8 @@ func (o *options) measureJobs(ctx context.Context) (*page.Page, error) {
 	}
 	var runs []result.Run
 	for round := range o.pairs {
-		for i := range systems {
-			// Every other round is reversed. Unlike a rotation, that keeps the systems of a pair close in time.
-			if round%2 == 1 {
-				i = len(systems) - 1 - i
-			}
-			measured, err := o.runJobQueue(ctx, drivers, &systems[i], round)
+		for _, s := range inRound(systems, round) {
+			measured, err := o.runJobQueue(ctx, drivers, &s, round)
 			if err != nil {
 				return nil, err
 			}
@@ -93,7 +91,17 @@ func (o *options) measureJobs(ctx context.Context) (*page.Page, error) {
 	return &page.Page{Machine: m, Rows: jobqueues.Medians(runs, o.scale)}, nil
 }
 
-func (o *options) runJobQueue(ctx context.Context, drivers *jobqueues.Drivers, system *jobqueues.System, round int) ([]result.Run, error) {
+// inRound returns the systems in the order of a round. Every other round is reversed. Unlike a rotation, that keeps the systems of a
+// pair close in time.
+func inRound[T any](systems []T, round int) []T {
+	systems = slices.Clone(systems)
+	if round%2 == 1 {
+		slices.Reverse(systems)
+	}
+	return systems
+}
+
+func (o *options) runJobQueue(ctx context.Context, drivers *driver.Programs, system *jobqueues.System, round int) ([]result.Run, error) {
 	dir, err := os.MkdirTemp(o.out, system.Name+"-")
 	if err != nil {
 		return nil, err
@@ -131,6 +139,10 @@ func (o *options) writeJobsTables() error {
 	if err != nil {
 		return err
 	}
+	return o.writeSections(sections)
+}
+
+func (o *options) writeSections(sections []section) error {
 	for _, part := range sections {
 		if err := replaceSection(filepath.Join(o.source, part.page), part.name, part.text); err != nil {
 			return err

@@ -35,14 +35,17 @@ func TestSmokeJobs(t *testing.T) {
 
 func TestJobDriversLint(t *testing.T) {
 	const drivers, callers, python = "bench/internal/jobqueues/drivers", " bench/internal/jobfeatures/drivers", ".tools/clients/python/bin/"
-	const ruffFlags = " --no-cache --config sdk/python/pyproject.toml " + drivers + callers
-	mypy := python + "mypy --strict --cache-dir " + t.TempDir() + " " + drivers
+	const tenants = " bench/internal/tenants/drivers"
+	const ruffFlags = " --no-cache --config sdk/python/pyproject.toml " + drivers + callers + tenants
+	mypy := python + "mypy --strict --cache-dir " + t.TempDir() + " "
 	for _, command := range []string{
-		".tools/clients/typescript/node_modules/.bin/oxlint --deny correctness --deny suspicious " + drivers + callers,
+		".tools/clients/typescript/node_modules/.bin/oxlint --deny correctness --deny suspicious " + drivers + callers + tenants,
 		python + "ruff check" + ruffFlags,
 		python + "ruff format --diff" + ruffFlags,
-		"MYPYPATH=sdk/python/src " + mypy + "/with_spillway.py " + drivers + "/with_floor.py" + callers,
-		mypy + "/with_celery.py --python-executable .tools/peers/celery/bin/python",
+		"MYPYPATH=sdk/python/src " + mypy + drivers + "/with_spillway.py " + drivers + "/with_floor.py" + callers,
+		mypy + drivers + "/with_celery.py --python-executable .tools/peers/celery/bin/python",
+		"MYPYPATH=sdk/python/src " + mypy + tenants + "/with_spillway.py",
+		mypy + tenants + "/with_dbos.py --python-executable .tools/peers/dbos/bin/python",
 	} {
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", command) // #nosec G204 -- the commands above
 		cmd.Dir = "../../.."

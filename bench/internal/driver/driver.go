@@ -56,6 +56,9 @@ func (d *Driver) Call(request, reply any) error {
 	return nil
 }
 
+// Pid returns the ID of the program's process.
+func (d *Driver) Pid() int { return d.cmd.Process.Pid }
+
 // Stop kills the program.
 func (d *Driver) Stop() {
 	_ = d.cmd.Process.Kill()

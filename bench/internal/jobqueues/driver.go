@@ -2,10 +2,9 @@ package jobqueues
 
 import (
 	"context"
-	"os"
 	"path/filepath"
-	"strings"
 
+	"github.com/spillway-mq/spillway/bench/internal/driver"
 	"github.com/spillway-mq/spillway/tests/support/sdkworker"
 )
 
@@ -41,36 +40,9 @@ type (
 	}
 )
 
-// Drivers are the programs that call the systems.
-type Drivers struct {
-	checkout              sdkworker.Checkout
-	source, built, celery string
-}
-
 // BuildDrivers type-checks and compiles the TypeScript drivers in dir. tools is the folder of tools/peers. All paths are absolute.
-func BuildDrivers(ctx context.Context, checkout sdkworker.Checkout, tools, dir string) (*Drivers, error) {
-	d := &Drivers{
-		checkout: checkout, source: filepath.Join(string(checkout), "bench", "internal", "jobqueues", "drivers"),
-		built: filepath.Join(dir, "typescript"), celery: filepath.Join(tools, "celery", "bin", "python"),
-	}
-	// Node.js and the compiler also look for packages in the parent folder.
-	if err := os.Symlink(filepath.Join(tools, "bullmq", "node_modules"), filepath.Join(dir, "node_modules")); err != nil {
-		return nil, err
-	}
-	programs, err := filepath.Glob(filepath.Join(d.source, "*.ts"))
-	if err != nil {
-		return nil, err
-	}
-	return d, checkout.BuildTypeScript(ctx, d.built, programs...)
-}
-
-func (d *Drivers) program(file string) sdkworker.Worker {
-	if name, ok := strings.CutSuffix(file, ".ts"); ok {
-		return sdkworker.Worker{Args: []string{"node", filepath.Join(d.built, name+".js")}}
-	}
-	w := d.checkout.Python(file, filepath.Join(d.source, file))
-	if file == "with_celery.py" {
-		w.Args[0] = d.celery
-	}
-	return w
+func BuildDrivers(ctx context.Context, checkout sdkworker.Checkout, tools, dir string) (*driver.Programs, error) {
+	programs := driver.NewPrograms(checkout, "bench/internal/jobqueues/drivers", dir)
+	programs.UsePython("with_celery.py", filepath.Join(tools, "celery"))
+	return programs, programs.BuildTypeScript(ctx, filepath.Join(tools, "bullmq"), "driver.ts", "with_bullmq.ts", "with_floor.ts", "with_spillway.ts")
 }

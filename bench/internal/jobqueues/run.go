@@ -54,7 +54,7 @@ type run struct {
 }
 
 // Run starts a system, and returns a result for each workload. It fails unless every job is accounted for. scale multiplies all durations.
-func Run(ctx context.Context, drivers *Drivers, system *System, o peer.StartOptions, scale float64) ([]result.Run, error) {
+func Run(ctx context.Context, drivers *driver.Programs, system *System, o peer.StartOptions, scale float64) ([]result.Run, error) {
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 	// The disk may still be busy with the writes and deletions of the previous run.
@@ -73,7 +73,7 @@ func Run(ctx context.Context, drivers *Drivers, system *System, o peer.StartOpti
 		"fail_every": failEvery, "acks_late": system.acksLate,
 	}
 	r.start = func(role string) (*driver.Driver, error) {
-		return driver.Start(ctx, drivers.program(system.driver), settings, filepath.Join(o.Dir, role+".log"), role)
+		return driver.Start(ctx, drivers.Program(system.driver), settings, filepath.Join(o.Dir, role+".log"), role)
 	}
 	if r.sender, err = r.start("send"); err != nil {
 		return nil, err

@@ -25,6 +25,7 @@ type Row struct {
 	Sent  Spread `json:"sent,omitzero"`
 	Twice Spread `json:"twice,omitzero"`
 	Out   Spread `json:"out,omitzero"`
+	Share Spread `json:"share,omitzero"`
 	// Unnotified is a share of Sent.
 	Unnotified Spread `json:"unnotified,omitzero"`
 	// The latency percentiles are in seconds.
@@ -163,6 +164,7 @@ func row(runs []*Run, base func(*Run) *Run) Row {
 	row.Twice = of(func(r *Run) float64 { return float64(r.Twice) })
 	row.Unnotified = of(func(r *Run) float64 { return float64(r.Unnotified) / max(float64(r.Sent), 1) })
 	row.Out = of((*Run).out)
+	row.Share = of(func(r *Run) float64 { return r.Share })
 	row.Duration = of(func(r *Run) float64 { return r.Duration })
 	row.WarmUp = of(func(r *Run) float64 { return r.WarmUp })
 	row.CallP50, row.CallP99 = of(func(r *Run) float64 { return r.Call.P50 }), of(func(r *Run) float64 { return r.Call.P99 })

@@ -67,6 +67,8 @@ type Run struct {
 	// to the last acknowledged receive.
 	In  float64 `json:"in,omitempty"`
 	Out float64 `json:"out,omitempty"`
+	// Share is Out divided by the rate that the load allows.
+	Share float64 `json:"share,omitempty"`
 	// Call is the latency of one Send. End is the end-to-end latency of a message, measured from when its Send was due.
 	Call Times `json:"call,omitzero"`
 	End  Times `json:"end,omitzero"`
