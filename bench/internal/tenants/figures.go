@@ -10,7 +10,7 @@ import (
 
 // observation is what a run has recorded.
 type observation struct {
-	// launch is when the workers were told to start. begin is when the steady submits began, or else when the first job started.
+	// launch is when the workers could first get a job. begin is when the steady submits began, or else when the first job started.
 	launch, begin float64
 	// journal is sorted by start once it has been checked.
 	journal []execution
@@ -24,7 +24,7 @@ type Figures struct {
 	Version string
 	// Started counts the calls of handlers, and Twice those that repeated a job. Left counts the jobs that were still queued at the end.
 	Started, Twice, Left int
-	// FirstJob is the time from the workers' start to the first handler. Duration is the measured time.
+	// FirstJob is the time from the launch to the first handler. Duration is the measured time.
 	FirstJob, Duration float64
 	// Ideal is the rate that the limit, the handlers and the submits allow.
 	Rate, Ideal float64

@@ -23,6 +23,8 @@ const (
 	patience = 30
 	// settleTime is how long a run with jobs left waits, in seconds, for the acknowledgements of the others.
 	settleTime = 1
+	// maxStartTime ends the wait, in seconds, for workers that poll and so never become idle.
+	maxStartTime = 5
 	// setUpTime limits what a run spends besides its measurement, so that it cannot hang.
 	setUpTime = 5 * time.Minute
 )
@@ -92,6 +94,11 @@ func (r *run) measure(ctx context.Context) (Figures, error) {
 	}
 	// The disk may still be busy with the new database, and with the deletions of the previous run.
 	syscall.Sync()
+	if len(backlog) == 0 {
+		if err := r.startIdle(ctx); err != nil {
+			return Figures{}, err
+		}
+	}
 	before, err := r.used(ctx)
 	if err != nil {
 		return Figures{}, err
@@ -111,13 +118,32 @@ func (r *run) measure(ctx context.Context) (Figures, error) {
 	return figures(r.load, r.jobs, seen, left), nil
 }
 
-// observe runs the workers and the steady submits until the jobs are done or the time is over.
+// startIdle starts the workers of an empty queue, and waits until they use next to no CPU. Otherwise the start of many processes would take
+// much of a short run.
+func (r *run) startIdle(ctx context.Context) error {
+	if _, err := r.askWorkers(askWork); err != nil {
+		return err
+	}
+	var last time.Duration
+	idlePolls := 0
+	return poll(ctx, now()+maxStartTime, func() (bool, error) {
+		cpu, err := r.workersCPU()
+		idlePolls++
+		if cpu-last > pollInterval/50 {
+			idlePolls = 0
+		}
+		last = cpu
+		return idlePolls == 5, err
+	})
+}
+
+// observe starts the workers if there is a backlog, and then the steady submits. It returns when the jobs are done or the time is over.
 func (r *run) observe(ctx context.Context, steady []job) (seen observation, err error) {
 	seen.launch = now()
-	if _, err := r.askWorkers(askWork); err != nil {
-		return seen, err
-	}
 	if len(steady) < len(r.jobs) {
+		if _, err := r.askWorkers(askWork); err != nil {
+			return seen, err
+		}
 		if seen.begin, err = r.awaitFirst(ctx); err != nil {
 			return seen, err
 		}

@@ -24,13 +24,20 @@ func (u Use) since(before Use) Use {
 	return u
 }
 
-func (r *run) used(ctx context.Context) (u Use, err error) {
+func (r *run) workersCPU() (sum time.Duration, err error) {
 	for _, worker := range r.workers {
 		cpu, err := process.ExactCPU(worker.Pid())
 		if err != nil {
-			return u, err
+			return 0, err
 		}
-		u.Workers += cpu
+		sum += cpu
+	}
+	return sum, nil
+}
+
+func (r *run) used(ctx context.Context) (u Use, err error) {
+	if u.Workers, err = r.workersCPU(); err != nil {
+		return u, err
 	}
 	server, err := process.Used(r.server.Pids)
 	u.Server = server.CPU

@@ -1,7 +1,7 @@
 // What the TypeScript drivers share: the jobs, the handler, and the protocol that ../protocol.go describes.
 import { randomBytes } from "node:crypto";
 import { createInterface } from "node:readline";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 
 export type Job = { id: number; tenant: string; padding: string };
 type Scheduled = { id: number; tenant: number; due: number };
@@ -49,7 +49,8 @@ async function submitWhenDue(system: System, { jobs, begin }: Request): Promise<
   for (const scheduled of jobs) {
     const job = toJob(scheduled);
     const early = begin + scheduled.due - now();
-    if (early > 0) await sleep(1000 * early);
+    // A late sender must also yield, or none of its requests would leave until it has caught up.
+    await (early > 0 ? sleep(1000 * early) : setImmediate());
     times.push(now());
     submits.push(system.submit(job));
   }
