@@ -51,6 +51,8 @@ def store(jobs: list[Job]) -> None:
     with engine.begin() as connection:
         for job in jobs:
             client.enqueue_in_transaction(connection, options_of(job), job)
+        # Autovacuum would do this within a minute. Until then, DBOS's queries have much slower plans.
+        connection.execute(text("ANALYZE dbos.workflow_status"))
 
 
 def submit(job: Job) -> Callable[[], object]:

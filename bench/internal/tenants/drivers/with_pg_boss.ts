@@ -20,7 +20,11 @@ if (!isWorker) await boss.createQueue(QUEUE, { notify: true });
 
 await serve({
   version: `pg-boss ${createRequire(import.meta.url)("pg-boss/package.json").version}, Node.js ${process.versions.node}`,
-  store: (jobs) => boss.insert(QUEUE, jobs.map((data) => ({ data, group: { id: data.tenant } }))),
+  async store(jobs) {
+    await boss.insert(QUEUE, jobs.map((data) => ({ data, group: { id: data.tenant } })));
+    // Autovacuum would do this within a minute, and the planner needs it for a large backlog.
+    await boss.getDb().executeSql("ANALYZE pgboss.job");
+  },
   submit: (job) => boss.send(QUEUE, job, { group: { id: job.tenant } }),
   async unfinished() {
     // The counts of getQueueStats may come from a cache.
