@@ -84,6 +84,9 @@ func (s *Service) planTruncation(ctx context.Context, m *catalog.Map, before Sta
 	if topic.Start, err = p.cut(); err != nil {
 		return nil, record.Dropped{}, err
 	}
+	if topic.HoldsJobs() {
+		topic.NoteTruncation(m.Topic)
+	}
 	sums := meta.Op(meta.Put{Record: &sum, If: sumCond, Version: meta.NewVersion(s.ids)})
 	if m.HasAllSegments() {
 		sums = meta.Check{Key: sum.Key(), If: sumCond, Kind: sum.Kind()}

@@ -17,7 +17,10 @@ func (s *Mover) endAsDeadLetters(from Source, guard meta.Key, msgs []Message, to
 		details := record.JobDetails{Key: string(msg.key), Attempts: msg.attempts, Reason: msg.reason}
 		jobs[i] = record.IndexedJob{Position: uint64(msg.Offset), Ref: msg.appended, JobDetails: details, Submitted: msg.Loc.Ref.Created}
 	}
-	failed := record.Ending{How: record.EndDeadLettered, Segment: from.Segment.ID, Jobs: jobs, Count: len(jobs), DeadLetterTopic: to.ID(), Committed: at}
+	failed := record.Ending{
+		How: record.EndDeadLettered, Segment: from.Segment.ID, Jobs: jobs, Count: len(jobs),
+		Keep: from.Subscription.FailureLifetime(to.Topic), DeadLetterTopic: to.ID(), Committed: at,
+	}
 	return record.EndJobs(from.Subscription, guard, s.Clock.Millis(), s.IDs, failed)
 }
 

@@ -80,7 +80,7 @@ func (s *Service) Locate(ctx context.Context, m *catalog.Map, id queue.DelayedID
 		// The new position of an edited message is not a valid id, and neither is an index past the end.
 		return Location{}, errUnknownID(id)
 	case m.Topic.Purged(first):
-		return Location{}, errPurgedID(id)
+		return Location{first, version, id.Index}, errPurgedID(id)
 	case !isRemoved(first, id.Index):
 		return Location{first, version, id.Index}, nil
 	}
@@ -102,7 +102,7 @@ func (s *Service) Locate(ctx context.Context, m *catalog.Map, id queue.DelayedID
 			return Location{}, err
 		}
 		if moved != nil && m.Topic.Purged(moved) {
-			return Location{}, errPurgedID(id)
+			return Location{moved, version, 0}, errPurgedID(id)
 		}
 		if moved != nil && !isRemoved(moved, 0) { // otherwise it has just been moved again
 			return Location{moved, version, 0}, nil
@@ -132,7 +132,8 @@ func errAlreadyPromoted(id queue.DelayedID) error {
 	}
 }
 
-// ErrPurged is the cause of Locate's error for a message whose entry a purge has invalidated, until that is removed.
+// ErrPurged is the cause of Locate's error for a message whose entry a purge has invalidated, until that is removed. The Location is
+// then set too.
 var ErrPurged = errors.New("purged")
 
 func errPurgedID(id queue.DelayedID) error {

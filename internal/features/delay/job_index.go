@@ -23,6 +23,9 @@ func (l Location) Due() queue.Millis { return l.entry.Visible }
 // Submitted returns when the message was sent.
 func (l Location) Submitted() queue.Millis { return l.entry.Ref.Created }
 
+// Expires returns when the message's time to live ends, or 0 if it has none.
+func (l Location) Expires() queue.Millis { return l.entry.Ref.MaxExpires }
+
 // KeyOf returns the key of a message. It is empty if the index of the message's batch is permanently unreadable.
 func (s *Service) KeyOf(ctx context.Context, loc Location) (string, error) {
 	ref := loc.ref()

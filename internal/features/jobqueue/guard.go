@@ -58,6 +58,12 @@ func (g guard) SubscriptionChanged(ctx context.Context, m *catalog.Map, old, nex
 	if next.JobQueue && next.ResultLookup > old.ResultLookup {
 		next.SetOutcomesSince(next.Modified)
 	}
+	if next.JobQueue {
+		next.NoteMove(old)
+	}
+	if next.JobQueue && old.MaxLatency != 0 {
+		fillMaxLatency(&next.SubscriptionConfig, m.Topic.JobQueueMark().Backfill)
+	}
 	followers, err := g.s.followWorkers(ctx, m, old, next)
 	if err != nil {
 		return nil, err

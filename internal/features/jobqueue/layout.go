@@ -133,10 +133,10 @@ func jobsConfig(request wire.JobQueueConfig) (topics.Config, error) {
 func workersConfig(name string, request wire.SubscriptionConfig, isBackfill bool) (topics.SubscriptionConfig, error) {
 	defaults := wire.SubscriptionConfig{
 		MaxDeliveries: new(jobMaxDeliveries), Backoff: &[]float64{1, 5, 30, 60}, ResultLookup: new(jobResultLookup.Seconds()),
-		Fair: new(true), MaxLatency: new(jobMaxLatency.Seconds()),
+		Fair: new(true),
 	}
-	if isBackfill { // its jobs are all due at once, and run in the order of their list
-		defaults.Fair, defaults.MaxLatency = nil, new(queue.MaxMaxLatency.Seconds())
+	if isBackfill { // its jobs run in the order of their list
+		defaults.Fair = nil
 	}
 	for _, c := range Companions() {
 		*c.Setting(&defaults) = new(name + c.Suffix)
@@ -145,7 +145,17 @@ func workersConfig(name string, request wire.SubscriptionConfig, isBackfill bool
 	if err := checkWorkersRequest(&merged); err != nil {
 		return topics.SubscriptionConfig{}, err
 	}
-	return topics.NewSubscriptionConfig(merged)
+	config, err := topics.NewSubscriptionConfig(merged)
+	fillMaxLatency(&config, isBackfill)
+	return config, err
+}
+
+// fillMaxLatency replaces a max_latency of 0, which asks for the default, by that of a job queue.
+func fillMaxLatency(c *topics.SubscriptionConfig, isBackfill bool) {
+	if isBackfill { // its jobs are all due at once
+		c.MaxLatency = cmp.Or(c.MaxLatency, queue.MaxMaxLatency)
+	}
+	c.MaxLatency = cmp.Or(c.MaxLatency, jobMaxLatency)
 }
 
 // checkWorkersRequest rejects the settings with which a job could end without an outcome that a lookup finds. It ignores nil fields.

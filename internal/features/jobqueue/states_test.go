@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/jobqueue"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -96,6 +97,116 @@ func TestRemovedJobIsToldFromAForgottenOne(t *testing.T) {
 				f.wantStates(ids, "unknown", "succeeded", "removed "+c.reason)
 				f.compactAfter(lookupTime)
 				f.wantStates(ids, "unknown", "unknown", "unknown")
+			})
+		})
+	}
+}
+
+func TestJobFromAfterASeekIsRemovedBesideAReplayedOne(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		ids := f.submit(1, "")
+		f.want("the rejection", f.reject(f.claim(1)[0].Receipt), "ok")
+		f.Advance(time.Second)
+		f.seek()
+		f.cancel(ids[0])
+		f.Advance(time.Second)
+		ids = append(ids, f.submit(1, "")...)
+		f.Advance(time.Second)
+		f.purge()
+		f.wantStates(ids, "cancelled", "removed purged")
+	})
+}
+
+func TestFailureIsKnownAsLongAsItsDeadLetter(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		ids := append(f.submit(2, ""), f.send(delayed(""))...)
+		f.Advance(time.Hour)
+		for jobs := f.claim(3); len(jobs) > 0; jobs = f.claim(3) {
+			f.reject(receiptsOf(jobs...)...)
+		}
+		f.compactAfter(300 * day)
+		f.wantStates(ids, "dead_lettered rejected", "dead_lettered rejected", "dead_lettered rejected")
+		f.want("the topic of the dead letter", f.job(ids[2]).Failure.DeadLetterTopic, "jobs.dead")
+
+		f.Must(f.Redrive.RetryJob(f.t.Context(), f.name, ids[0]))
+		f.work(1)
+		f.Must(f.Delay.Purge(f.t.Context(), "jobs.dead"))
+		f.wantStates(ids, "succeeded", "unknown", "unknown")
+	})
+}
+
+func TestRecordOfAFailureExpires(t *testing.T) {
+	for age, want := range map[time.Duration]time.Duration{0: 366 * day, day: lookupTime, 20 * day: 20 * day} {
+		run(t, settings{}, func(f *fixture) {
+			f.Must(f.Topics.Update(f.t.Context(), "jobs.dead", wire.TopicPatch{Retention: &wire.Retention{Age: new(age.Seconds())}}))
+			id := f.messageID(f.submit(1, "")[0])
+			f.reject(f.claim(1)[0].Receipt)
+			index, _, err := meta.Fetch[*record.JobIndex](f.t.Context(), f.Records, record.CancelledJobKey(f.workers(), id))
+			f.Must(err)
+			f.want("the lifetime", index.Expires.Sub(index.Written), want)
+		})
+	}
+}
+
+// The dead letter stays stored, and its record outlasts that of the success.
+func TestOutdatedFailureNeverReturns(t *testing.T) {
+	for name, runAgain := range map[string]func(*fixture, string){
+		"seek": func(f *fixture, _ string) { f.seek() },
+		"retry": func(f *fixture, id string) {
+			f.Subscribe("jobs.dead", "slow", topics.SubscriptionConfig{})
+			f.Must(f.Topics.Update(f.t.Context(), f.name, wire.TopicPatch{Retention: &wire.Retention{Age: new(day.Seconds())}}))
+			f.Must(f.Redrive.RetryJob(f.t.Context(), f.name, id))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, settings{Fair: new(false)}, func(f *fixture) {
+				id := f.submit(2, "")[1] // the replay's record has the key of the first job
+				jobs := f.claim(2)
+				f.want("the handlers", []string{f.ack(jobs[0].Receipt), f.reject(jobs[1].Receipt)}, "[ok ok]")
+				f.Advance(time.Second)
+				runAgain(f, id)
+				f.work(2)
+				f.wantStates([]string{id}, "succeeded")
+				f.compactAfter(30 * day)
+				f.wantStates([]string{id}, "unknown")
+			})
+		})
+	}
+}
+
+func TestRemovedJobHasItsTimes(t *testing.T) {
+	const m = time.Minute
+	purgeTopic := func(f *fixture) { f.Must(f.Delay.Purge(f.t.Context(), f.name)) }
+	seek := func(f *fixture) {
+		f.Must(f.Topics.Seek(f.t.Context(), f.name, workers, topics.Start{Kind: topics.StartLatest}))
+	}
+	for name, c := range map[string]struct {
+		job      produce.Message
+		removals []func(*fixture)
+		ended    time.Duration
+	}{
+		"purge":                  {removals: []func(*fixture){(*fixture).purge}, ended: 10 * m},
+		"repeated purge":         {removals: []func(*fixture){(*fixture).purge, (*fixture).purge}, ended: 10 * m},
+		"seek":                   {removals: []func(*fixture){seek}, ended: 10 * m},
+		"purge of the topic":     {removals: []func(*fixture){purgeTopic}, ended: 10 * m},
+		"either of two":          {removals: []func(*fixture){seek, purgeTopic}},
+		"expiry":                 {job: produce.Message{TTL: 3 * m}, ended: 3 * m},
+		"purge of a delayed job": {job: delayed(""), removals: []func(*fixture){purgeTopic}, ended: 10 * m},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOnEachProfile(t, settings{}, func(f *fixture) {
+				f.submit(1, "")
+				f.purge() // it precedes the job
+				f.Advance(m)
+				start, id := f.Millis(), f.send(c.job, produce.Message{TTL: 5 * time.Hour})[0]
+				f.Advance(10 * m)
+				for _, remove := range c.removals {
+					remove(f)
+					f.Advance(10 * m)
+				}
+				job := f.job(id)
+				got := []any{job.State, job.Submitted.Sub(start).Round(m), cmp.Or(job.Ended, start).Sub(start).Round(m)}
+				f.want("the state, the submit and the end", got, []any{wire.JobRemoved, "0s", c.ended})
 			})
 		})
 	}
@@ -224,7 +335,9 @@ func TestJobsOfACancelledBackfillAreCancelled(t *testing.T) {
 		ids := f.submit(2, "")
 		f.want("the first job", f.ack(f.claim(1)[0].Receipt), "ok")
 		f.Must(f.Topics.Update(f.t.Context(), f.name, wire.TopicPatch{Attributes: map[string]*string{record.BackfillCancelled: new("true")}}))
+		f.Advance(time.Minute)
 		f.purge()
+		f.want("the end", f.job(ids[1]).Ended, f.workers().Modified)
 		f.wantStates(ids, "succeeded", "cancelled")
 		f.wantCounts("1 succeeded, 1 cancelled")
 		_, err := f.Topics.Seek(f.t.Context(), f.name, workers, topics.Start{})

@@ -25,6 +25,9 @@
 //
 // Records outlast a seek, because a purge can be one. A record from an earlier round counts only if the job has not run again.
 //
+// In a job queue, the record of a failure lasts for the retention age of the dead letters, and at most a year. After the lookup time, it counts
+// only while the dead letter is stored. Deleting it with that would need a write for each job in purges, discards and retention.
+//
 // A redrive writes a record for each job, which leads to the job's new message. It counts only for a job that has ended, and not
 // otherwise than as a dead letter, because the headers that name the job can be forged.
 //

@@ -150,7 +150,7 @@ func (r *request) newQuery(id string) (_ *query, err error) {
 	if q.delayed, err = queue.ParseDelayedID(id); err == nil {
 		return q, nil
 	}
-	return nil, queue.Invalid("id", nil, "is neither a message id nor a delayed message id; use the id that the send returned")
+	return nil, queue.Invalid("id", nil, "is malformed; use the ID that the submit or send returned")
 }
 
 // Listener returns the store listener that wakes the waits for jobs that end without a result. The append of a result does that by itself.

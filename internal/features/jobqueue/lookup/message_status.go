@@ -67,7 +67,9 @@ func (q *query) lookUpStatus(ctx context.Context) (status MessageStatus, _ error
 	case out.Failure.Kind != "":
 		status.Outcome = out.Failure
 	case out.State == wire.JobDeadLettered:
-		status.Outcome, err = q.deadLetterOutcome(ctx, out)
+		var letter DeadLetter
+		letter, _, err = q.FindDeadLetter(ctx, out)
+		status.Outcome = letter.outcome(out.Reason)
 	case out.State == wire.JobRemoved:
 		status.Outcome = backlog.Outcome{Kind: wire.OutcomeRemoved, Detail: out.Detail}
 	case out.recorded.rec != nil:
@@ -84,20 +86,20 @@ func (q *query) lookUpStatus(ctx context.Context) (status MessageStatus, _ error
 	return status, err
 }
 
-func (q *query) deadLetterOutcome(ctx context.Context, job Outcome) (backlog.Outcome, error) {
-	out := backlog.Outcome{Kind: wire.OutcomeDeadLettered}
-	letter, found, err := q.FindDeadLetter(ctx, job)
-	if found {
-		out.DeadLetter, out.DeadLetterTopic = &backlog.DeadLetter{ID: letter.ID, MovedAt: letter.MovedAt, Reason: job.Reason}, letter.Topic.Name
-	}
-	return out, err
-}
-
 // DeadLetter is where a job went when it failed. It may have been removed from there.
 type DeadLetter struct {
 	Topic   *catalog.Map
 	ID      queue.MessageID
 	MovedAt queue.Millis
+}
+
+// outcome returns the outcome of the job of a dead letter, which has no ID if it was not found.
+func (l DeadLetter) outcome(reason string) backlog.Outcome {
+	out := backlog.Outcome{Kind: wire.OutcomeDeadLettered}
+	if l.ID.Segment != "" {
+		out.DeadLetter, out.DeadLetterTopic = &backlog.DeadLetter{ID: l.ID, MovedAt: l.MovedAt, Reason: reason}, l.Topic.Name
+	}
+	return out
 }
 
 // FindDeadLetter returns the place of a job that a lookup has reported as dead-lettered. It finds none if that is no longer in the
@@ -116,4 +118,24 @@ func (s *Service) FindDeadLetter(ctx context.Context, job Outcome) (_ DeadLetter
 	}
 	id, found, err := s.messageOf(ctx, job.recorded)
 	return DeadLetter{Topic: dead, ID: id, MovedAt: rec.Committed}, found, err
+}
+
+// FindResult returns the ID of a job's result without reading it, or the zero ID if the topic has none. Errors are those of the store.
+func (s *Service) FindResult(ctx context.Context, job Outcome, results *catalog.Map) (none queue.MessageID, _ error) {
+	if rec := job.recorded.rec; rec == nil || rec.Outcome != record.JobsAppended || rec.Destination != results.ID() {
+		return none, nil
+	}
+	id, found, err := s.messageOf(ctx, job.recorded)
+	if !found {
+		return none, err
+	}
+	seg, err := s.Views.FindSegment(ctx, results, id.Segment)
+	if seg == nil {
+		return none, err
+	}
+	loc, found, _, err := s.Views.NewView(results, seg, s.Clock.Millis()).Locate(ctx, id.Offset)
+	if !found || loc.Ref.ID != job.recorded.job.Ref.ID { // a restore that has split a transaction can give the offset to another result
+		return none, err
+	}
+	return id, nil
 }

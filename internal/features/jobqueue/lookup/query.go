@@ -27,6 +27,7 @@ const (
 	detailNotStored     = "the job has expired or was removed from its topic, and has no result within the result_lookup time"
 	detailFiltered      = "the job is not for this subscription, because of its filter or a redrive"
 	detailLookupEnded   = "the job's result_lookup time has passed"
+	detailReplaced      = "the replay after a seek may have replaced the record of the job's outcome"
 	detailResultGone    = "the job had a result, which has expired or was removed from the result topic"
 	detailOtherTopic    = "the job's result went to an earlier result topic"
 	detailExpired       = "the job expired while it was delayed"
@@ -157,7 +158,9 @@ func (q *query) readDelayed(ctx context.Context) (Outcome, error) {
 	case index.rec.Outcome == record.JobsDeadLettered:
 		return Outcome{State: wire.JobDeadLettered, JobDetails: record.JobDetails{Reason: delay.ReasonSealed}, Ended: index.rec.Written}, nil
 	case index.rec.Outcome == record.JobsDropped:
-		return q.removed("", detailDropped), nil
+		out := q.removed("", detailDropped) // the record was written when the job left the index, which can be later than a purge
+		out.Ended = queue.Earlier(q.topic.Topic.OnlyTruncationSince(q.submitted), index.rec.Written)
+		return out, nil
 	case q.sub.JobQueue:
 		return Outcome{State: wire.JobCancelled, JobDetails: index.job.JobDetails, Ended: index.rec.Written}, nil
 	}
@@ -170,7 +173,9 @@ func (q *query) readDelayedEntry(ctx context.Context, index *snapshot) (Outcome,
 	now := q.Clock.Millis()
 	switch {
 	case errors.Is(err, delay.ErrPurged):
-		return q.removed(wire.RemovedPurged, detailDropped), q.confirm(ctx, index)
+		out := q.removed(wire.RemovedPurged, detailDropped)
+		out.Submitted, out.Ended = loc.Submitted(), q.topic.Topic.OnlyTruncationSince(loc.Submitted())
+		return out, q.confirm(ctx, index)
 	case delay.IsGone(err):
 		return Outcome{}, cmp.Or(q.confirm(ctx, index), q.errUnknown())
 	case err != nil:
@@ -178,7 +183,9 @@ func (q *query) readDelayedEntry(ctx context.Context, index *snapshot) (Outcome,
 	}
 	q.submitted = loc.Submitted()
 	if loc.Expired(now) {
-		return q.removed(wire.RemovedExpired, detailExpired), q.confirm(ctx, index)
+		out := q.removed(wire.RemovedExpired, detailExpired)
+		out.Ended = loc.Expires()
+		return out, q.confirm(ctx, index)
 	}
 	q.edited = loc.Place()
 	if q.delayedKey == nil {
@@ -234,7 +241,7 @@ func (q *query) readCursor(ctx context.Context, index *snapshot) (Outcome, error
 		return Outcome{}, err
 	}
 	// A record from before a seek still applies unless the job has run again.
-	inRound := seg != nil && !q.sub.StartsAfter(seg) && q.job.Offset >= q.sub.Cut[seg.ID]
+	inRound := seg != nil && !q.isPassed(seg)
 	ranAgain := inRound && status.State == backlog.MessageFinished && (!q.sub.JobQueue || !index.wasRedriven())
 	switch {
 	case index.rec != nil && !ranAgain:
@@ -245,7 +252,7 @@ func (q *query) readCursor(ctx context.Context, index *snapshot) (Outcome, error
 		return Outcome{}, q.errUnknown()
 	case out.Phase == "":
 		out, err = q.withoutRecord(ctx, seg, status, index)
-		out.Key, out.Submitted, out.message = string(status.Key), status.Created, status
+		out.Key, out.Submitted, out.message = string(status.Key), cmp.Or(out.Submitted, status.Created), status
 	}
 	return out, err
 }
@@ -293,7 +300,7 @@ func (q *query) describe(msg backlog.PendingMessage) Outcome {
 }
 
 // outcomeIn is the step for a message whose record says how it has ended.
-func (q *query) outcomeIn(ctx context.Context, index *snapshot) (_ Outcome, err error) {
+func (q *query) outcomeIn(ctx context.Context, index *snapshot) (Outcome, error) {
 	out := Outcome{Job: q.job, JobDetails: index.job.JobDetails, recorded: index.entry, Submitted: index.job.Submitted, Ended: index.rec.Written}
 	switch rec := index.rec; {
 	case index.wasRedriven():
@@ -303,7 +310,7 @@ func (q *query) outcomeIn(ctx context.Context, index *snapshot) (_ Outcome, err 
 	case rec.Outcome == record.JobsDeadLettered:
 		out.State, out.Topic, out.Subscription = wire.JobDeadLettered, q.topic, q.sub
 		if q.sub.JobQueue {
-			out.Failure, err = q.deadLetterOutcome(ctx, out)
+			return q.withDeadLetter(ctx, out)
 		}
 	case rec.Outcome == record.JobsCancelled:
 		out.State = wire.JobCancelled
@@ -312,7 +319,37 @@ func (q *query) outcomeIn(ctx context.Context, index *snapshot) (_ Outcome, err 
 	default:
 		return q.withResult(ctx, out)
 	}
+	return out, nil
+}
+
+// withDeadLetter completes the outcome of a job that has failed in a job queue. After the lookup time, that lasts as long as the dead letter.
+func (q *query) withDeadLetter(ctx context.Context, out Outcome) (Outcome, error) {
+	failed := out.recorded.rec.Written
+	isRecent := q.Clock.Millis().Sub(failed) < q.sub.ResultLookup
+	if failed <= q.sub.LastSeek() && (!isRecent || failed < q.sub.OutcomesSince()) { // the record of a replay may have expired
+		return q.forgotten(detailLookupEnded), nil
+	}
+	letter, found, err := q.FindDeadLetter(ctx, out)
+	if found && !isRecent {
+		found, err = q.isStored(ctx, letter)
+	}
+	if !found && !isRecent {
+		return q.forgotten(detailLookupEnded), err
+	}
+	out.Failure = letter.outcome(out.Reason)
 	return out, err
+}
+
+// isStored reports whether a dead letter is still in its topic, even if it is damaged.
+func (q *query) isStored(ctx context.Context, letter DeadLetter) (bool, error) {
+	_, err := q.LogRead.NewGetter(letter.Topic, new(0)).Get(ctx, letter.ID)
+	switch {
+	case queue.CodeOf(err) == queue.CodeMessageNotFound:
+		return false, nil
+	case queue.Is(err, queue.KindCorrupt):
+		return true, nil
+	}
+	return err == nil, err
 }
 
 // withResult completes the outcome of a job that has had a result.

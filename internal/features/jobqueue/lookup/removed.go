@@ -15,7 +15,7 @@ import (
 // A purge, a seek and an expiry write nothing for each job, because a purge would then take as long as its backlog. But a job
 // without a record may also have succeeded before the lookup time. So it counts as removed only if it cannot have ended that long
 // ago. The evidence is the time of its ref, the record of its promotion or retry, or a time mark that the compactor has left for
-// its segment.
+// its segment. For the same reason, a removal has a time only while the ref has the job's expiry, or if just one purge or seek can be the cause.
 
 // stateUnknown is the state of a job in a job queue whose outcome is no longer kept. A message's status reports it, and a lookup
 // returns an error instead.
@@ -47,45 +47,77 @@ func (q *query) withoutRecord(ctx context.Context, seg *record.Segment, msg back
 		return q.forgotten(detailNotStored), nil
 	case !q.sub.JobQueue:
 		return q.forgotten(detailNoResult), nil
-	case seg == nil:
+	case seg == nil, q.sub.Policy().Forwards: // a forward writes no records for a batch that has partly failed
 		return q.forgotten(detailLookupEnded), nil
 	}
-	if certain, err := q.wouldHaveRecord(ctx, seg, msg, index); !certain {
-		return q.forgotten(detailLookupEnded), err
+	times, err := q.readTimes(ctx, seg, msg)
+	since := max(q.appended, seg.AppendedSince(q.job.Offset), times.visible)
+	switch {
+	case err != nil:
+		return Outcome{}, err
+	case since < q.sub.OutcomesSince() || q.Clock.Millis().Sub(since)+min(queue.ClockSlack, q.sub.ResultLookup/2) >= q.sub.ResultLookup:
+		return q.forgotten(detailLookupEnded), nil
+	case index.mayBeReplaced && since <= q.sub.LastSeek():
+		return q.forgotten(detailReplaced), nil
 	}
-	return q.whyRemoved(seg, msg), nil
+	out := q.whyRemoved(seg, msg)
+	out.Submitted, out.Ended = times.submitted, times.expired
+	if q.isPassed(seg) || q.isTruncated(seg) {
+		out.Ended = q.sub.OnlyRemovalSince(q.topic.Topic, since)
+	}
+	return out, nil
 }
 
-// wouldHaveRecord reports whether the job would still have a record, had it ended in any other way than by removal.
-func (q *query) wouldHaveRecord(ctx context.Context, seg *record.Segment, msg backlog.PendingMessage, index *snapshot) (bool, error) {
-	if q.sub.Policy().Forwards || index.mayBeReplaced && q.sub.Policy().MayReplay { // a forward writes no records for a batch that has partly failed
-		return false, nil
+// jobTimes are the times that a job's ref has. They are 0 without that ref, and expired also for a job that has not expired.
+type jobTimes struct{ submitted, visible, expired queue.Millis }
+
+// readTimes reads the ref only if the message's status has not, or does not say enough. A purge hides the ref at once, but the segment gets
+// its time mark only when the compactor deletes the ref.
+func (q *query) readTimes(ctx context.Context, seg *record.Segment, msg backlog.PendingMessage) (jobTimes, error) {
+	if msg.Created != 0 && msg.State != backlog.MessageNotStored {
+		return jobTimes{submitted: msg.Created, visible: msg.Visible}, nil
 	}
-	now := q.Clock.Millis()
-	isKept := func(since queue.Millis) bool {
-		return since >= q.sub.OutcomesSince() && now.Sub(since)+min(queue.ClockSlack, q.sub.ResultLookup/2) < q.sub.ResultLookup
-	}
-	if isKept(max(q.appended, seg.AppendedSince(q.job.Offset))) {
-		return true, nil
-	}
-	if msg.Created != 0 {
-		return isKept(msg.Visible), nil
-	}
-	// A purge hides the ref at once, but the segment gets its time mark only when the compactor deletes the ref. Until then, read the ref.
-	loc, stored, err := q.Views.NewView(q.topic, seg, now).RefAt(ctx, q.job.Offset)
+	v := q.Views.NewView(q.topic, seg, q.Clock.Millis())
+	loc, stored, err := v.RefAt(ctx, q.job.Offset)
 	if logview.IsUnreadable(err) {
-		return false, nil
+		return jobTimes{}, nil
 	}
-	return stored && !loc.Ref.Dropped() && isKept(loc.Ref.VisibleAt()), err // a placeholder has the time of a later job
+	if !stored || loc.Ref.Dropped() { // a placeholder has the time of a later job
+		return jobTimes{}, err
+	}
+	expires := loc.Ref.MaxExpires
+	if loc.Ref.MinExpires != expires {
+		entries, err := v.IndexEntries(ctx, loc, record.OffsetRange{Lo: q.job.Offset, Hi: q.job.Offset + 1})
+		if err != nil {
+			return jobTimes{}, err
+		}
+		expires = 0
+		if entries != nil {
+			expires = entries[0].Expires
+		}
+	}
+	times := jobTimes{submitted: loc.Ref.Created, visible: loc.Ref.VisibleAt()}
+	if expires = queue.Earlier(expires, v.Retention.ExpiresAt(loc.Ref)); expires <= v.Now {
+		times.expired = expires
+	}
+	return times, nil
+}
+
+// isPassed reports whether the job precedes the position of the subscription's last seek or purge.
+func (q *query) isPassed(seg *record.Segment) bool {
+	return q.sub.StartsAfter(seg) || q.job.Offset < q.sub.Cut[seg.ID]
+}
+
+func (q *query) isTruncated(seg *record.Segment) bool {
+	return q.job.Offset < q.topic.Topic.Start.At(seg.ID, seg.Epoch).Offset
 }
 
 func (q *query) whyRemoved(seg *record.Segment, msg backlog.PendingMessage) Outcome {
-	sub, topic := q.sub, q.topic.Topic
-	passed := sub.StartsAfter(seg) || q.job.Offset < sub.Cut[seg.ID]
+	sub, topic, passed := q.sub, q.topic.Topic, q.isPassed(seg)
 	switch {
 	case passed && sub.CancelsByPurge(topic):
 		return Outcome{State: wire.JobCancelled, Job: q.job}
-	case passed && sub.Round.Before == 0, q.job.Offset < topic.Start.At(seg.ID, seg.Epoch).Offset:
+	case passed && sub.Round.Before == 0, q.isTruncated(seg):
 		return q.removed(wire.RemovedPurged, detailPurged)
 	case passed && sub.ID == sub.Round.ID && sub.Modified == sub.Started():
 		return q.removed(wire.RemovedSkipped, "a seek has skipped the job")

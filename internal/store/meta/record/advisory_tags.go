@@ -24,6 +24,8 @@ const (
 	// settingHistoryTag has a job queue's past settings. Each is four varints: the CRC-32 of the setting's name, that of its
 	// value as the API's JSON, the burst of a rate limit or 0, and when the value was replaced.
 	settingHistoryTag AdvisoryTag = 8
+	// truncationsTag is like movesTag, for the purges and truncations of a job queue's topic.
+	truncationsTag AdvisoryTag = 9
 )
 
 // The entries of a Subscription.
@@ -44,6 +46,10 @@ const (
 	HasOverdueTag AdvisoryTag = 7
 	// outcomesSinceTag is the time from which on the outcomes of jobs are kept for the whole lookup time.
 	outcomesSinceTag AdvisoryTag = 8
+	// lastSeekTag is the time of a job queue's last seek.
+	lastSeekTag AdvisoryTag = 9
+	// movesTag has the times of a job queue's last two seeks or purges, in order and separated by a space. The first may be 0, or too late.
+	movesTag AdvisoryTag = 10
 )
 
 // timeMarksTag is the only entry of a Segment. It lists pairs of an offset and a time, before which no message from that offset

@@ -97,6 +97,9 @@ func EndJobs(sub *Subscription, guard meta.Key, now queue.Millis, ids *queue.IDs
 			index.JobIndexID, index.Round = PromotionIndexID(e.Topic, e.Entry), ""
 		case e.How == EndRetried:
 			index.JobIndexID, index.Destination = RedriveIndexID(sub, e.Segment), ""
+			if sub.JobQueue { // the job would appear to have failed if the record of its failure lasted longer
+				index.Expires = max(index.Expires, now.Add(jobQueueAge))
+			}
 		case sub.Policy().MayReplay:
 			moved := sub.Started()
 			index.Replayed = slices.ContainsFunc(e.Jobs, func(job IndexedJob) bool { return job.Submitted < moved })

@@ -206,8 +206,17 @@ func CancelledJobKey(sub *Subscription, job queue.MessageID) meta.Key {
 // unlimitedJobAge stands in for the retention age of a topic that has none.
 const unlimitedJobAge = 30 * 24 * time.Hour
 
-// jobQueueAge is how long a job may wait in a job queue, whose retention drops only finished jobs, without losing its first ID.
+// jobQueueAge is how long a job may wait in a job queue, whose retention drops only finished jobs, without losing its first ID. It also
+// stands in for the retention age of its dead letters.
 const jobQueueAge = 366 * 24 * time.Hour
+
+// FailureLifetime returns how long a job queue's lookups need the record of a job whose dead letter is in a topic, or 0 for another subscription.
+func (s *Subscription) FailureLifetime(dead *Topic) time.Duration {
+	if !s.JobQueue {
+		return 0
+	}
+	return min(cmp.Or(dead.Config.Times().Age, jobQueueAge), jobQueueAge)
+}
 
 // ForwardingLifetime returns how long a subscription's lookups need a record that leads to a job's new message, or 0 if it has none.
 // The job can wait until retention drops it, and then run until its claim expires. Its lookup time begins after that.

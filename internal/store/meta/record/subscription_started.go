@@ -21,10 +21,8 @@ func (s *Subscription) RecordsStarted() bool { return s.Advisory.Get(startedTag)
 
 // SetStarted stores the Started time.
 func (s *Subscription) SetStarted(at queue.Millis) {
-	// A full section stays unchanged, which only delays the report of late messages. New settings take precedence.
-	if stored, err := storedAdvisory(s); err == nil {
-		s.Advisory, _ = stored.With(startedTag, strconv.FormatInt(int64(at), 10))
-	}
+	// A full section stays unchanged, which only delays the report of late messages.
+	s.note(startedTag, strconv.FormatInt(int64(at), 10))
 }
 
 // WithoutStarted returns a copy without the stored Started time, for comparisons.
