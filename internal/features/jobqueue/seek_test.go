@@ -1,6 +1,7 @@
 package jobqueue_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -164,6 +165,45 @@ func TestRedriveSkipsADeadLetterThatASeekHasOutdated(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A seek, and a claim of the replayed job, come at each step of a redrive.
+func TestRedriveRacesWithASeek(t *testing.T) {
+	for name, redrive := range map[string]func(*fixture, string){
+		"redrive": func(f *fixture, _ string) { _ = f.Redrive.Run(f.t.Context()) }, // it reports a step that has to be repeated
+		"retry":   func(f *fixture, id string) { f.Must(f.Redrive.RetryJob(f.t.Context(), f.name, id)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for n, more := 1, true; more; n++ {
+				run(t, settings{}, func(f *fixture) {
+					id := f.submit(1, "")[0]
+					f.want("the rejection", f.reject(f.claim(1)[0].Receipt), "ok")
+					f.Advance(time.Second)
+					if name == "redrive" {
+						f.Must(f.Redrive.Start(f.t.Context(), f.name+wire.DeadLettersSuffix, record.RedriveConfig{}))
+					}
+					var running []wire.Delivered
+					more = f.interleave(n, func(f *fixture) { redrive(f, id) }, func(f *fixture) {
+						f.seek()
+						running = f.claim(10)
+					})
+					f.Restart()
+					f.want(fmt.Sprint("the runs after a seek at call ", n), len(running)+len(f.claim(10)), 1)
+				})
+			}
+		})
+	}
+}
+
+func TestCountOfAReplayIsExactUntilARetry(t *testing.T) {
+	run(t, settings{}, func(f *fixture) {
+		id := f.submit(1, "")[0]
+		for _, want := range []bool{false, true} {
+			got, err := f.JobQueues.MayHaveRetried(f.t.Context(), f.Topic(f.name), f.workers())
+			f.want("whether jobs may have earlier copies", []any{got, err}, []any{want, nil})
+			f.failAndRetry(id, f.claim(1)[0])
+		}
+	})
 }
 
 func TestSeekReplaysARetriedJobOnce(t *testing.T) {

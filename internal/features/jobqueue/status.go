@@ -3,9 +3,11 @@ package jobqueue
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -91,6 +93,19 @@ func (s *Service) roundOf(ctx context.Context, q Queue) (record.Round, error) {
 		return record.Round{}, err
 	}
 	return s.Completion.Round(ctx, q.Map, q.Workers, &st)
+}
+
+// MayHaveRetried reports whether a subscription may be that of a job queue with retried jobs. A count of its messages then includes their
+// earlier copies, which a replay does not run. Telling those apart would take a read for each message.
+func (s *Service) MayHaveRetried(ctx context.Context, m *catalog.Map, sub *record.Subscription) (bool, error) {
+	if !sub.JobQueue || m.Topic.JobQueueMark().Backfill {
+		return false, nil
+	}
+	if sub.Round.Number > 1 || sub.Round.Announced != 0 { // the counters do not cover all of its life
+		return true, nil
+	}
+	counters, err := record.FetchJobCounters(ctx, s.Meta, sub.Round.ID)
+	return slices.ContainsFunc(counters, func(c *record.JobCounter) bool { return c.Retried > 0 }), err
 }
 
 // addJobCounts sets the counts and the problems of a job queue's status from those of its subscription.

@@ -39,7 +39,12 @@ func (s *Service) RetryJob(ctx context.Context, topic, id string) (retried bool,
 		Service: s, failed: failed,
 		job: move.FailedJob{Subscription: failed.Subscription, ID: failed.Job, Version: meta.NewVersion(s.IDs)},
 	}
-	if err := r.run(catalog.WithCaller(ctx, catalog.Caller{})); err != nil {
+	err = r.run(catalog.WithCaller(ctx, catalog.Caller{}))
+	if errors.Is(err, reroute.ErrNewRound) { // the job may be pending again
+		retried, state, err = s.RetryJob(ctx, topic, id)
+		return retried, state, queue.Unsure(err, r.unknown)
+	}
+	if err != nil {
 		return false, "", queue.Unsure(err, r.unknown)
 	}
 	if r.retried {

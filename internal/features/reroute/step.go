@@ -3,6 +3,7 @@ package reroute
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -269,7 +270,7 @@ func (t *Step) routeRange(ctx context.Context, sel *cursors.Selection, r record.
 	sel.Discarded = append(sel.Discarded, found.Discarded...)
 	msgs := move.Selected(found, 0, "")
 	for i, msg := range msgs {
-		if t.Moved == t.req.Limit || t.continued == maxContinued || t.leavesBlock(msg.Offset) {
+		if t.Moved == t.req.Limit || t.continued >= maxContinued || t.leavesBlock(msg.Offset) {
 			t.Next = msg.Offset
 			break
 		}
@@ -326,6 +327,9 @@ func (t *Step) add(msg move.Message, to Destination) {
 	}
 	if to.Continues != nil && !t.req.DryRun {
 		t.continued++
+		if i > 0 && len(t.byTopic[i].msgs) == 0 { // each further job queue needs an op of guardAgainstSeeks
+			t.continued++
+		}
 	}
 	msg.Redriven, msg.TargetSubscription, msg.Continues = true, to.Subscription, to.Continues
 	t.byTopic[i].msgs = append(t.byTopic[i].msgs, msg)
@@ -358,9 +362,14 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 		return err
 	}
 	from := move.Source{Map: t.req.Topic, Subscription: t.req.Subscription, Segment: t.req.Segment, Cursor: u.Target(), View: t.view}
-	var appends, keepBytes, counts []meta.Op
+	var appends, keepBytes, counts, notReplayed []meta.Op
 	var msgs []move.Message
 	for _, group := range t.byTopic {
+		checks, err := s.guardAgainstSeeks(ctx, group.msgs)
+		if err != nil {
+			return err
+		}
+		notReplayed = append(notReplayed, checks...)
 		t.prefetch(ctx, group.msgs)
 		if err := s.Mover.KeepProgress(ctx, group.msgs); err != nil {
 			return err
@@ -383,7 +392,7 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 		return err
 	}
 	commit := func(update []meta.Op) (meta.Result, error) {
-		ops := slices.Concat(guard, update, appends, keepBytes, notCancelled, counts, spent)
+		ops := slices.Concat(guard, update, appends, keepBytes, notCancelled, notReplayed, counts, spent)
 		ops = append(ops, move.OwnershipChecks(msgs, ops)...)
 		results, outcome, err := s.Log.Transact(ctx, ops)
 		if err == nil {
@@ -397,4 +406,31 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 		return meta.Result{}, err
 	}
 	return s.Cursors.Settle(ctx, from.Subscription, cursors.Settlement{Update: u, Read: t.cur, Commit: commit}).Err
+}
+
+// ErrNewRound means that a seek has moved a job queue since the caller read the subscription in a Destination's Continues.
+var ErrNewRound = errors.New("a seek has moved the job queue")
+
+// guardAgainstSeeks returns the op that fails a step if a seek moves the job queue to which msgs return. The replay would not know of the
+// redrive, and run such a job beside it.
+func (s *Service) guardAgainstSeeks(ctx context.Context, msgs []move.Message) ([]meta.Op, error) {
+	var current *record.Subscription
+	var check []meta.Op
+	for i := range msgs {
+		job := msgs[i].Continues
+		if job == nil || !job.Subscription.JobQueue {
+			continue
+		}
+		if current == nil {
+			sub, version, err := meta.Fetch[*record.Subscription](ctx, s.Meta, job.Subscription.Key())
+			if err != nil {
+				return nil, err
+			}
+			current, check = sub, []meta.Op{meta.Check{Key: sub.Key(), If: meta.At(version), Kind: sub.Kind()}}
+		}
+		if current.Round.ID != job.Subscription.Round.ID {
+			return nil, &queue.Error{Op: "redrive job", Subject: job.ID.String(), Kind: queue.KindUnavailable, Err: ErrNewRound}
+		}
+	}
+	return check, nil
 }

@@ -93,6 +93,11 @@ func (s *server) dryRunSubscription(c *requestContext, in *wire.SubscriptionChan
 		}
 		after.Ready -= min(after.Ready, now.InFlight-min(now.InFlight, skipped.InFlight))
 	}
+	if after.Ready > 0 && !after.UpperBound {
+		if after.UpperBound, err = s.sys.JobQueues.MayHaveRetried(c.Context(), m, m.Subscriptions[moved.Name]); err != nil {
+			return err
+		}
+	}
 	out := wire.SubscriptionEffect{
 		Skipped: skipped.Ready + skipped.InFlight + skipped.Delayed, InFlight: skipped.InFlight, Delayed: skipped.Delayed,
 		Remaining: after.Ready, UpperBound: skipped.UpperBound || after.UpperBound,

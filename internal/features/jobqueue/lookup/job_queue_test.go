@@ -361,9 +361,9 @@ func TestStoreCallsOfAJobQueue(t *testing.T) {
 			f.WantOps(c.what, c.want, func() { f.Must(f.Lookup.GetJob(ctx, f.jobs, byOffset[c.job].JobID().String(), 0)) })
 		}
 		f.Restart()
-		const retry = "add jobs 1, append 1, delete unlocated jobs 1, get 1, get activity 1, get all job index 1, get cancel marks 1, get cursor 1, " +
-			"get head 1, get name 2, get payload 1, put cancel marks 1, put hold 1, put job index 2, put retention work 1, put unlocated jobs 1, " +
-			"query topic 3, take 1, transact 2, trim 1"
+		const retry = "add jobs 1, append 1, check subscription 1, delete unlocated jobs 1, get 1, get activity 1, get all job index 1, get cancel marks 1, " +
+			"get cursor 1, get head 1, get name 2, get payload 1, get subscription 1, put cancel marks 1, put hold 1, put job index 2, " +
+			"put retention work 1, put unlocated jobs 1, query topic 3, take 1, transact 2, trim 1"
 		f.WantOps("a retry", retry, func() { f.Must(f.Redrive.RetryJob(ctx, f.jobs, byOffset[2].JobID().String())) })
 	})
 }
