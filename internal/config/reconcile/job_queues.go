@@ -36,6 +36,9 @@ func declaredJobQueue(env resourceflag.Environment, e setting.Entry, earlier Set
 	if err == nil {
 		err = q.resetFlags(earlier)
 	}
+	if workers, _ := f.Workers.Config(env); err == nil && workers.MaxLatency != nil && *workers.MaxLatency == 0 {
+		err = q.flags.Set("max-latency", resourceflag.JobQueueDefaults()["max-latency"]) // the queue stores that, and would always differ from 0
+	}
 	if err != nil {
 		return nil, nil, err
 	}

@@ -48,12 +48,13 @@ job-queues:
   videos:
     max-in-flight-per-key: 2
     dedup-window: 1h
+    max-latency: 0
     trigger: {function: encode, mode: async, job-timeout: 1h}
     schedules: {nightly: {cron: "0 3 * * *", body: all}}
 `
 	f.must(f.apply(file))
 	f.wantTopics(videosTopics)
-	f.wantSettings(videos, "max-in-flight-per-key=2", "dedup-window=3600", "max-deliveries=5", "fair=true", "retention-age=0")
+	f.wantSettings(videos, "max-in-flight-per-key=2", "dedup-window=3600", "max-deliveries=5", "fair=true", "retention-age=0", "max-latency=86400")
 	f.wantSettings(Item{Kind: Topic, Name: "videos.dead"}, "retention-age=86400", "attribute job-queue-part=dead")
 	trigger, err := f.server().GetTrigger(t.Context(), "videos", "workers")
 	if err != nil || trigger.Mode != "async" {

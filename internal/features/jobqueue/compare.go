@@ -158,6 +158,9 @@ func (s *Service) compareWorkers(ctx context.Context, name string, q Queue, requ
 	if err != nil {
 		return nil, err
 	}
+	if stored.JobQueue && request.MaxLatency != nil {
+		fillMaxLatency(&want, q.Mark.Backfill)
+	}
 	layout := *stored // with the requested values of the settings that have no history
 	layout.Ordering, layout.Filter = want.Ordering, want.Filter
 	layout.ResultTopic, layout.DeadLetterTopic, layout.CompletionTopic = want.ResultTopic, want.DeadLetterTopic, want.CompletionTopic

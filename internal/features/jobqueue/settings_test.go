@@ -333,3 +333,20 @@ func TestSettingHistoryIsStoredAsSpecifiedAndBounded(t *testing.T) {
 	}
 	f.restart(perKey(2), byOperator)
 }
+
+func TestMaxLatencyOfZeroIsThatOfAJobQueue(t *testing.T) {
+	f := newQueues(t, system.Deps{})
+	wantDay := func(when string) {
+		t.Helper()
+		if got := f.Topic("videos").Subscriptions[workers].MaxLatency; got != day {
+			t.Errorf("%s: got %v, want a day", when, got)
+		}
+	}
+	for _, when := range []string{"created", "opened"} {
+		f.create("videos", `{"subscription":{"max_latency":0}}`)
+		wantDay(when)
+	}
+	f.Must(f.update(`{"max_latency":60}`))
+	f.Must(f.update(`{"max_latency":0}`))
+	wantDay("updated")
+}
