@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/jobqueue/result"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -63,6 +64,23 @@ func TestClaimOfAJobQueueMakesOneMoreRead(t *testing.T) {
 				r.wantCalls("progress", "get; put job progress", func() { r.report(jobs[0].Receipt, "1") })
 			}
 		}
+	})
+}
+
+func TestFindingAResultDoesNotReadIt(t *testing.T) {
+	run(t, settings{}, func(f *fixture) {
+		id := f.submit(1, "")[0]
+		large := []result.Result{{Receipt: f.claim(1)[0].Receipt, Body: make([]byte, 1<<20)}}
+		f.want("the ack", codes(f.Results.Ack(f.t.Context(), f.name, workers, large)), "ok")
+		r := f.record()
+		r.wantCalls("the search", "get; query; query; get; query; get all; get", func() {
+			f.Must(r.JobQueues.WithMessage(f.t.Context(), "jobs.results", id, func(message queue.MessageID) error {
+				if message.String() == id {
+					return &queue.Error{Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound}
+				}
+				return nil
+			}, nil))
+		})
 	})
 }
 

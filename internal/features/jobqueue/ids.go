@@ -28,7 +28,7 @@ func (s *Service) WithMessage(ctx context.Context, topic, id string, stored func
 			return notFound
 		}
 	} else if !isDelayedID(id) {
-		return notFound
+		return queue.Invalid("id", nil, "is malformed; use the ID that the submit or send returned")
 	}
 	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
@@ -83,14 +83,11 @@ func (s *Service) resultOf(ctx context.Context, results *catalog.Map, id string)
 	if name == "" {
 		return none, err
 	}
-	job, err := s.Lookup.Get(ctx, lookup.Request{ResultTopic: results.Name, Topic: name, Subscription: wire.JobQueueSubscription, ID: id})
-	switch {
-	case queue.Is(err, queue.KindNotFound), queue.Is(err, queue.KindConflict):
-		return none, nil
-	case err != nil || job.Result == nil:
+	job, err := findJob(ctx, s.Lookup, name, id)
+	if err != nil {
 		return none, err
 	}
-	return queue.MessageID{Segment: job.Result.Segment, Offset: job.Result.Offset}, nil
+	return s.Lookup.FindResult(ctx, job, results)
 }
 
 // queueOfJob returns the name of the queue that owns a result or dead-letter topic. It returns "" if id is malformed or belongs to that topic.
