@@ -243,6 +243,7 @@ func Line(err error, endpoint string) string {
 	case e.APICode() == queue.CodeSubscriptionExists && strings.HasSuffix(e.Op, "job queue"): // the message names the remedy
 	case hint != "":
 		line += "; " + hint
+	case e.APICode() == queue.CodeConflict: // many are permanent, so the remedy is left to the message
 	case api != nil && api.Retryable && api.Code != queue.CodeTooManyInFlight:
 		line += "; try again"
 	}

@@ -29,6 +29,7 @@ func noCredentials(text string) error {
 func TestIrrelevantHintsAreLeftOut(t *testing.T) {
 	for hint, err := range map[string]*client.APIError{
 		"--auth iam":   {Op: "fence topic", Status: 403, Code: queue.CodeForbidden, Message: "no", RequestID: "r1"},
+		"try again":    {Op: "retry job", Status: 409, Code: queue.CodeConflict, Message: "submit the job again", Retryable: true},
 		"topic create": {Op: "show topic", Status: 404, Code: queue.CodeTopicNotFound, Message: catalog.SuspensionMessage("link")},
 	} {
 		if line := exit.Line(err, ""); strings.Contains(line, hint) {

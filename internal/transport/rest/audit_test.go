@@ -96,7 +96,7 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 			body: `{"body":"hush","headers":{"h":"hush"},"delay":900}`, repeats: true,
 			want: []string{" id=", "body_replaced=true headers_replaced=true delay=15m "},
 		},
-		"cancelDelayed": {want: []string{`msg="delayed message canceled" topic=orders id=`}},
+		"cancelDelayed": {want: []string{`msg="delayed message cancelled" topic=orders id=`}},
 		"setSchedule": {
 			body: `{"interval":3600,"message":{"key":"hush","body":"hush","headers":{"hush":"hush"}}}`,
 			want: []string{"old.schedule.interval=1d ", "new.schedule.interval=1h ", "new.schedule.message.body=(hidden)"},

@@ -93,7 +93,7 @@ func endpoints() map[string]endpoint {
 		"listDelayed":   {handle: (*server).listDelayed},
 		"getDelayed":    {handle: (*server).getDelayed},
 		"editDelayed":   {handle: withBody((*server).editDelayed), noBarrier: true, audit: "delayed message edited"},
-		"cancelDelayed": {handle: (*server).cancelDelayed, noBarrier: true, audit: "delayed message canceled"},
+		"cancelDelayed": {handle: (*server).cancelDelayed, noBarrier: true, audit: "delayed message cancelled"},
 
 		// Applications reschedule jobs as often as they send them, and a name may be personal data.
 		"getNamed":     {handle: (*server).getNamed},
@@ -139,7 +139,7 @@ func endpoints() map[string]endpoint {
 		"startRedrive":          {handle: (*server).startRedrive, audit: "redrive started"},
 		"listRedrives":          {handle: (*server).listRedrives},
 		"getRedrive":            {handle: onRedrive((*redrive.Service).Get)},
-		"cancelRedrive":         {handle: onRedrive((*redrive.Service).Cancel), audit: "redrive canceled"},
+		"cancelRedrive":         {handle: onRedrive((*redrive.Service).Cancel), audit: "redrive cancelled"},
 
 		"listDependents":     {handle: (*server).listDependents},
 		"dryRunTopic":        {handle: withBody((*server).dryRunTopic), noBarrier: true, audit: ReadOnly},

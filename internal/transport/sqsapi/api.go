@@ -164,7 +164,7 @@ func actions() []action {
 		{"RemovePermission", "updated", nil, cached, false, (*request).removePermission},
 
 		{"StartMessageMoveTask", "redrive started", operators, noQueue, true, (*request).startMessageMoveTask},
-		{"CancelMessageMoveTask", "redrive canceled", operators, noQueue, true, (*request).cancelMessageMoveTask},
+		{"CancelMessageMoveTask", "redrive cancelled", operators, noQueue, true, (*request).cancelMessageMoveTask},
 		{"ListMessageMoveTasks", rest.ReadOnly, anyRight, noQueue, true, (*request).listMessageMoveTasks},
 	}
 }

@@ -39,7 +39,7 @@ func TestEveryActionLogsItsChangeOrIsExempt(t *testing.T) {
 			{"AddPermission", q + `,"Label":"l","AWSAccountIds":["000000000000"],"Actions":["*"]`, "new.subscription.sqs.attributes.Policy="},
 			{"RemovePermission", q + `,"Label":"l"`, "old.subscription.sqs.attributes.Policy="},
 			{"StartMessageMoveTask", `"SourceArn":"` + arns + `dead"`, `msg="redrive started" topic=dead`},
-			{"CancelMessageMoveTask", "HANDLE", `msg="redrive canceled" topic=dead`},
+			{"CancelMessageMoveTask", "HANDLE", `msg="redrive cancelled" topic=dead`},
 			{"PurgeQueue", q, "msg=purged topic=q subscription=sqs"},
 			{"DeleteQueue", q, "msg=deleted topic=q subscription=sqs"},
 		} {

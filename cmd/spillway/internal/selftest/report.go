@@ -84,7 +84,11 @@ func (r *Report) Text() string {
 		}
 		b.WriteByte('\n')
 	}
-	fmt.Fprintf(&b, "\n%s: %d passed, %d failed, %d warnings, %d not checked\n", r.verdict(), r.Passed, r.Failed, r.Warnings, r.NotChecked)
+	warnings := "warnings"
+	if r.Warnings == 1 {
+		warnings = "warning"
+	}
+	fmt.Fprintf(&b, "\n%s: %d passed, %d failed, %d %s, %d not checked\n", r.verdict(), r.Passed, r.Failed, r.Warnings, warnings, r.NotChecked)
 	return b.String()
 }
 

@@ -187,6 +187,6 @@ func (d *diagnosis) text() string {
 			fmt.Fprintf(&b, "%-7s  %-22s  fix: %s\n", "", "", render.Printable(f.Fix))
 		}
 	}
-	fmt.Fprintf(&b, "%d ok, %d warnings, %d failed, %d unknown\n", d.OK, d.Warn, d.Fail, d.Unknown)
+	fmt.Fprintf(&b, "%d ok, %s, %d failed, %d unknown\n", d.OK, render.Plural(uint64(d.Warn), "warning"), d.Fail, d.Unknown)
 	return b.String()
 }

@@ -55,11 +55,13 @@ type consumeFlags struct {
 	// the standard output of the commands. checkCommand enables a commandCheck.
 	useBackoff, checkCommand bool
 	commandOutput            io.Writer
+	// noun is what the output calls a message.
+	noun string
 }
 
 // ConsumeCommand returns `spillway consume`.
 func ConsumeCommand(env *app.Env) *cobra.Command {
-	f := consumeFlags{retryDelay: units.NewDuration(defaultRetryDelay), waitFirst: units.NewDuration(onceWait)}
+	f := consumeFlags{noun: "message", retryDelay: units.NewDuration(defaultRetryDelay), waitFirst: units.NewDuration(onceWait)}
 	c := &cobra.Command{
 		Use:   "consume TOPIC SUBSCRIPTION [TOPIC SUBSCRIPTION]...",
 		Short: "Consume messages: print them or run a command for each",
@@ -205,7 +207,7 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 	case o.Wait == 0:
 		o.Wait = -1 // the SDK's value for "do not wait"
 	}
-	stats := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: env.Reporter("message", s.Endpoint)}
+	stats := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: env.Reporter(f.noun, s.Endpoint)}
 	stats.showSource = len(sources) > 1
 	stats.useBackoff = f.useBackoff
 	stats.notify = env.Notify
@@ -344,11 +346,11 @@ func finishConsume(ctx context.Context, env *app.Env, stats *consumeStats, err e
 	}
 	if !f.quiet {
 		elapsed := time.Duration(stats.elapsed.Load())
-		_, _ = fmt.Fprintf(env.Stderr, "consumed %s, %s in %s\n", render.MessagesText(done, failed, elapsed),
+		_, _ = fmt.Fprintf(env.Stderr, "consumed %s, %s in %s\n", render.Throughput(f.noun, done, failed, elapsed),
 			units.FormatBytes(float64(stats.bytes.Load())), elapsed.Round(time.Millisecond))
 	}
 	if n := stats.expired.Load(); n > 0 && !f.quiet {
-		env.Notify("skipped %s that expired while waiting for a worker", render.MessageCount(n))
+		env.Notify("skipped %s that expired while waiting for a worker", render.Plural(n, f.noun))
 	}
 	if n := stats.cancelled.Load(); n > 0 && !f.quiet {
 		env.Notify("cancelled: %s", render.Plural(n, "job"))
@@ -363,7 +365,7 @@ func finishConsume(ctx context.Context, env *app.Env, stats *consumeStats, err e
 		return err
 	case failed+stats.unreadable > 0:
 		if stats.unreadable > 0 {
-			env.Notify("%s cannot be read%s", render.MessageCount(stats.unreadable), render.UnreadableHint)
+			env.Notify("%s cannot be read%s", render.Plural(stats.unreadable, f.noun), render.UnreadableHint)
 		}
 		return &exit.PartialError{Failed: failed + stats.unreadable, Total: done + failed + stats.unreadable, What: "consumed"}
 	}
@@ -522,7 +524,7 @@ func logID(m *client.Received) string {
 func (s *consumeStats) givesBack(m *client.Received, err error, exited *exec.ExitError) bool {
 	if folder, ok := errors.AsType[*client.TempFolderError](err); ok && folder.Verdict != tempbody.NeverFits {
 		if folder.Verdict == tempbody.Crowded { // the run ends with any other
-			s.notify("message %s is given back: %v", logID(m), folder)
+			s.notify("%s %s is given back: %v", s.report.Noun, logID(m), folder)
 		}
 		return true
 	}
@@ -534,7 +536,7 @@ func (s *consumeStats) givesBack(m *client.Received, err error, exited *exec.Exi
 	if exited == nil || errors.Is(err, client.ErrClaimLost) {
 		return false
 	}
-	s.notify("message %s is given back, because its command has ended during the stop: %v", logID(m), exited)
+	s.notify("%s %s is given back, because its command has ended during the stop: %v", s.report.Noun, logID(m), exited)
 	return true
 }
 

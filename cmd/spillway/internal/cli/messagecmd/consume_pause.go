@@ -45,7 +45,7 @@ func (n *pauseNotifier) notify(ctx context.Context, paused bool) {
 	subject := render.Subject(n.topic, n.subscription)
 	if !paused {
 		if n.isBlocked {
-			n.env.Notify("%s delivers messages again", subject)
+			n.env.Notify("%s delivers again", subject)
 		} else {
 			n.env.Notify("%s was resumed", subject)
 		}

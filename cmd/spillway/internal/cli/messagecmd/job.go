@@ -104,7 +104,8 @@ func jobDeadLetter(env *app.Env) *cobra.Command {
 	var reason string
 	c := jobCommand(env, "dead-letter", "Move a job that can never succeed to the dead-letter topic", jobIsGone,
 		func(ctx context.Context, s *app.Connection, job client.JobReference) error {
-			return env.NotifyOnSuccess(s.Client.DeadLetterJob(ctx, job, reason), "moved the job to the dead-letter topic")
+			const done = "the job has ended: it is a dead letter, unless it was purged or had expired" // the response does not say which
+			return env.NotifyOnSuccess(s.Client.DeadLetterJob(ctx, job, reason), done)
 		})
 	c.Long += "\nIf the subscription has no dead-letter topic, the command fails and the job stays unsettled."
 	c.Example = `  spillway job dead-letter --reason "not a video"`

@@ -160,7 +160,7 @@ func jobQueuesAmong(ctx context.Context, env *app.Env, s *app.Connection, topics
 }
 
 func jobQueueWork(env *app.Env) *cobra.Command {
-	f := consumeFlags{output: app.OutputRaw, start: client.Earliest, follow: true, useBackoff: true, checkCommand: true}
+	f := consumeFlags{noun: "job", output: app.OutputRaw, start: client.Earliest, follow: true, useBackoff: true, checkCommand: true}
 	var create, noResult bool
 	c := env.ConnectedCommand("work QUEUE --exec COMMAND", "Run a command for each job of a job queue",
 		func(ctx context.Context, s *app.Connection, args []string) error {

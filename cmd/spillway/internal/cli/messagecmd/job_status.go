@@ -35,14 +35,16 @@ func submittedJobCommand(env *app.Env, name, short string, do func(context.Conte
 }
 
 func jobStatus(env *app.Env) *cobra.Command {
-	c := submittedJobCommand(env, "status", "Show how a job of a job queue is doing",
+	var c *cobra.Command
+	c = submittedJobCommand(env, "status", "Show how a job of a job queue is doing",
 		func(ctx context.Context, s *app.Connection, job *client.Job) error {
+			name := c.Flags().Arg(0)
 			status, err := job.Status(ctx)
 			if err != nil {
 				return err
 			}
 			return s.PrintResult(s.Out, statusAsJSON(status), func() string {
-				return render.RowsText(statusRows(job.ID, status)) + deadLetterAdvice(status.DeadLetter)
+				return render.RowsText(statusRows(job.ID, status)) + deadLetterAdvice(status.DeadLetter) + retryAdvice(ctx, s, name, job.ID, status)
 			})
 		})
 	c.Long = c.Short + `.
@@ -82,6 +84,21 @@ func deadLetterAdvice(at *client.DeadLetterLocation) string {
 		return ""
 	}
 	return render.Printable("show its input and stack trace with: "+render.CommandOn("peek --id "+at.ID, at.Topic, "")) + "\n"
+}
+
+// retryAdvice returns the line that leads from a failed job of a backfill to its retry, or "" if it finds none. The status is useful without it.
+func retryAdvice(ctx context.Context, s *app.Connection, name, id string, status *client.JobStatus) string {
+	if status.State != client.JobDeadLettered {
+		return ""
+	}
+	if layout, err := s.Client.OpenJobQueue(ctx, name, client.JobQueueConfig{}); err != nil || !layout.Backfill {
+		return ""
+	}
+	backfill, err := s.Client.GetJobQueue(ctx, name)
+	if err != nil || len(backfill.Retries) == 0 {
+		return ""
+	}
+	return render.Printable("the backfill's failures were retried; see: "+render.CommandOn("job status", backfill.Retries[0].Name, id)) + "\n"
 }
 
 // statusAsJSON returns the status in the API's format, without the result.

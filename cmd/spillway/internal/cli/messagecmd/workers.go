@@ -38,7 +38,7 @@ func (w *Workers) Validate() error {
 // delays the retries. The commands' output is their result if isResult is set, and otherwise goes to stdout.
 func (w *Workers) Run(ctx context.Context, env *app.Env, topic, subscription string, isResult bool, stdout io.Writer) error {
 	f := w.flags
-	f.result, f.useBackoff, f.checkCommand, f.commandOutput = isResult, true, true, stdout
+	f.result, f.useBackoff, f.checkCommand, f.commandOutput, f.noun = isResult, true, true, stdout, "job"
 	err := runConsume(ctx, env, []string{topic, subscription}, f)
 	switch {
 	case exit.CodeOf(err) == exit.Partial: // other workers may have retried what has failed here

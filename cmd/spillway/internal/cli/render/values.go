@@ -106,7 +106,12 @@ func Rate(n uint64, d time.Duration) string {
 
 // MessagesText formats the progress of a command that has run for d.
 func MessagesText(sent, failed uint64, d time.Duration) string {
-	s := fmt.Sprintf("%s, %s/s", MessageCount(sent), Rate(sent, d))
+	return Throughput("message", sent, failed, d)
+}
+
+// Throughput is MessagesText with another noun.
+func Throughput(noun string, sent, failed uint64, d time.Duration) string {
+	s := fmt.Sprintf("%s, %s/s", Plural(sent, noun), Rate(sent, d))
 	if failed > 0 {
 		s += fmt.Sprintf(", %s failed", units.Group(failed))
 	}
