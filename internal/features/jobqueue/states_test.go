@@ -168,9 +168,20 @@ func TestOutdatedFailureNeverReturns(t *testing.T) {
 				f.work(2)
 				f.wantStates([]string{id}, "succeeded")
 				f.compactAfter(30 * day)
+				f.deleteExpiredOutcomes()
 				f.wantStates([]string{id}, "unknown")
 			})
 		})
+	}
+}
+
+// deleteExpiredOutcomes does what a store does in its own time.
+func (f *fixture) deleteExpiredOutcomes() {
+	for item, err := range meta.ScanAll(f.t.Context(), f.Records) {
+		f.Must(err)
+		if index, ok := item.Record.(*record.JobIndex); ok && index.Expires <= f.Millis() {
+			f.Must(f.Records.Apply(f.t.Context(), meta.Delete{Key: index.Key(), Kind: index.Kind()}))
+		}
 	}
 }
 
