@@ -206,6 +206,7 @@ linters:
             - "!$test"
             - ${config-path}/internal/core/admission/*.go
             - ${config-path}/internal/core/catalog/*.go
+            - ${config-path}/internal/core/claimplan/*.go
             - ${config-path}/internal/core/consume/*.go
             - ${config-path}/internal/core/cursors/*.go
             - ${config-path}/internal/core/inuse/*.go
@@ -237,6 +238,7 @@ linters:
           allow:
             - github.com/spillway-mq/spillway/internal/core/admission$
             - github.com/spillway-mq/spillway/internal/core/catalog$
+            - github.com/spillway-mq/spillway/internal/core/claimplan$
             - github.com/spillway-mq/spillway/internal/core/consume$
             - github.com/spillway-mq/spillway/internal/core/cursors$
             - github.com/spillway-mq/spillway/internal/core/inuse$

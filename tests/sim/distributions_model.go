@@ -37,46 +37,98 @@ func isDistributedLeaf(c *record.Cursor) bool {
 	return c != nil && c.Leaf != "" && c.Leaves.Distribution.State != 0
 }
 
-// distributes reports whether the change completes a distribution, by ending its lease and moving messages.
+// distributes reports whether the change completes a distribution, by ending its lease and moving messages to distributed leaves.
 func (c *cursorChange) distributes() bool {
-	if c.root == nil {
-		return false
-	}
-	before, existed := c.root.before.(*record.Cursor)
-	after, exists := c.root.after.(*record.Cursor)
-	return existed && exists && c.createsLeaves && after.Leaves.Distribution.State == record.DistributionWritten &&
-		before.Leaves.Distribution != after.Leaves.Distribution
+	before, after := c.rootDistributions()
+	return before.State == record.DistributionBegun && before != after && slices.ContainsFunc(c.created, isDistributedLeaf)
 }
 
-// checkDistributedKeys checks that an ordered subscription's leaves without a chain hold only the first unfinished message of a key, and
-// that this key has no chain in the cursor.
-func (t *txn) checkDistributedKeys(c *cursorChange) {
-	sub, log := t.m.subs[c.sub], t.m.logs[c.seg]
-	if !c.createsLeaves || !sub.OrderedByKey() {
-		return
+// rootDistributions returns the first record's distribution before and after the change. Both are zero unless that updates the record.
+func (c *cursorChange) rootDistributions() (before, after record.Distribution) {
+	if c.root == nil {
+		return before, after
 	}
-	var distributed []queue.Offset
-	chained := make(map[string]bool)
-	for _, leaf := range t.m.cursorRecords(record.CursorKey(c.sub, c.seg)) {
-		for off := range offsetStates(leaf) {
+	was, existed := c.root.before.(*record.Cursor)
+	is, exists := c.root.after.(*record.Cursor)
+	if !existed || !exists {
+		return before, after
+	}
+	return was.Leaves.Distribution, is.Leaves.Distribution
+}
+
+// keyLayout has the unfinished messages of one key in a cursor, by the kind of their record.
+type keyLayout struct {
+	first, shared, chained []queue.Offset
+}
+
+// keyLayouts returns the layout of each key in a cursor.
+func (t *txn) keyLayouts(c *cursorChange) map[string]keyLayout {
+	sub, log := t.m.subs[c.sub], t.m.logs[c.seg]
+	layouts := make(map[string]keyLayout)
+	for _, rec := range t.m.cursorRecords(record.CursorKey(c.sub, c.seg)) {
+		for _, off := range sortedKeys(offsetStates(rec)) {
+			msg := &log.msgs[off]
+			l := layouts[msg.key]
 			switch {
-			case leaf.Leaf == "", log.msgs[off].key == "", t.m.mayBeDropped(sub, log, off, t.now.Add(tolerance)):
-			case leaf.Chain() == "":
-				distributed = append(distributed, off)
-			default:
-				chained[log.msgs[off].key] = true
+			case msg.key == "", filteredOut(sub, msg), t.m.mayBeDropped(sub, log, off, t.now):
+			case rec.Leaf == "":
+				l.first = append(l.first, off)
+			case rec.Chain() != "":
+				l.chained = append(l.chained, off)
+			case isDistributedLeaf(rec):
+				l.shared = append(l.shared, off)
 			}
+			layouts[msg.key] = l
 		}
 	}
-	slices.Sort(distributed)
+	return layouts
+}
+
+// checkDistributedKeys checks where the messages of each key are, if the subscription has ordering or a limit per key. A message is admitted if
+// fewer earlier ones of its key are unfinished than the limit, which is 1 with ordering.
+//
+//   - A key with messages in shared leaves has only admitted ones there and in its chain, because claims from neither count the other.
+//   - A key's messages in leaves precede those in the first record.
+//   - The leaves of a chain do not overlap.
+func (t *txn) checkDistributedKeys(c *cursorChange) {
+	sub := t.m.subs[c.sub]
+	if len(c.created) == 0 || !t.m.liveSub(c.created[0]) || !sub.OrderedByKey() && sub.MaxInFlightPerKey == 0 {
+		return
+	}
 	latest := &txn{m: t.m, now: t.now.Add(tolerance)} // a process with a faster clock may have skipped an expired message
 	here, earlier := latest.unfinished(sub, c.seg), latest.unfinished(sub, t.m.ancestry(c.seg)[1:]...)
-	for _, off := range distributed {
-		switch key := log.msgs[off].key; {
-		case len(earlier[key]) > 0, len(here[key]) > 0 && here[key][0] < off:
-			t.violation(ruleDistributedKeys, "%s-%d is distributed, but is not the first unfinished message of its key", c.seg, off)
-		case chained[key]:
-			t.violation(ruleDistributedKeys, "%s-%d is distributed, but its key has a chain", c.seg, off)
+	layouts := latest.keyLayouts(c)
+	for _, key := range sortedKeys(layouts) {
+		l := layouts[key]
+		inLeaves := slices.Concat(l.shared, l.chained)
+		if len(inLeaves) == 0 {
+			continue
+		}
+		last := slices.Max(inLeaves)
+		place, _ := slices.BinarySearch(here[key], last)
+		switch ahead := len(earlier[key]) + place; {
+		case len(l.shared) > 0 && ahead >= keyWindow(sub):
+			t.violation(ruleDistributedKeys, "%s has %v of one key in shared leaves and %v in its chain, but %d of the key precede the last; the limit is %d",
+				c.seg, l.shared, l.chained, ahead, keyWindow(sub))
+		case len(l.first) > 0 && l.first[0] < last:
+			t.violation(ruleDistributedKeys, "%s-%d is in a leaf, but %d of its key is in the first record", c.seg, last, l.first[0])
+		case !slices.IsSorted(l.chained):
+			t.violation(ruleDistributedKeys, "the leaves of a chain in %s overlap: they have %v", c.seg, l.chained)
+		}
+	}
+}
+
+// checkKeyList checks that a list of keys agrees with the log, because sorts use it in place of the batches.
+func (t *txn) checkKeyList(list *record.KeyList) {
+	t.m.w.count("key lists")
+	msgs := t.m.log(list.Segment).msgs
+	if int(list.Last) >= len(msgs) {
+		t.violation(ruleDistributedKeys, "%s is past the end of its segment", list.Key())
+		return
+	}
+	for i, hash := range list.Keys {
+		if off := list.First() + queue.Offset(i); hash != record.HashKey([]byte(msgs[off].key)) {
+			t.violation(ruleDistributedKeys, "%s has the wrong key for offset %d", list.Key(), off)
 		}
 	}
 }
@@ -203,8 +255,7 @@ func (t *txn) checkDistribution(c *cursorChange) {
 	if c.distributes() {
 		t.countDistribution(c)
 	}
-	t.checkDistributedKeys(c)
 	t.checkInFlightLimit(c)
 	t.countDistributedChanges(c)
-	t.countChaining(c)
+	t.countSorts(c)
 }

@@ -241,6 +241,10 @@ func (m *model) checkChanges(all []change) {
 			t.checkHead(c)
 		case *record.Cursor:
 			t.cursors = append(t.cursors, c)
+		case *record.KeyList:
+			if c.after != nil {
+				t.checkKeyList(rec)
+			}
 		case *record.Delayed:
 			t.noteDelayedEntry(c)
 		case *record.RefPage:

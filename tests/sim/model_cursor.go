@@ -48,8 +48,8 @@ type cursorChange struct {
 	// offset.
 	before, after map[queue.Offset]offsetState
 	record        map[queue.Offset]*record.Cursor
-	// createsLeaves is set if the request is a split or a distribution.
-	createsLeaves bool
+	// created are the new leaves, if the request is a split or a distribution.
+	created []*record.Cursor
 	// startsJob is set if the request moves a message into another claim, instead of claiming it.
 	startsJob bool
 }
@@ -90,7 +90,9 @@ func (t *txn) gather(all *cursorChange, c *change) {
 	if after == nil {
 		return
 	}
-	all.createsLeaves = all.createsLeaves || before == nil && after.Leaf != ""
+	if before == nil && after.Leaf != "" {
+		all.created = append(all.created, after)
+	}
 	if err := after.Check(); err != nil {
 		t.violation("records", "%v", err)
 	}
@@ -150,6 +152,9 @@ func (t *txn) checkCursor(c *cursorChange) {
 	if w := t.m.w; w.frequent(Floods) || w.frequent(Tenants) || w.opts.Workload == starvationWorkload || w.jobs != nil ||
 		w.distributes() && len(t.m.ancestry(c.seg)) > 1 {
 		t.checkSelection(c)
+	}
+	if w := t.m.w; w.frequent(Floods) || w.opts.Workload == starvationWorkload || w.distributes() {
+		t.checkDistributedKeys(c)
 	}
 	if t.m.w.distributes() {
 		t.checkDistribution(c)

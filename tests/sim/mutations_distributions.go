@@ -36,7 +36,9 @@ func distributionMutations() []Mutation {
 	for i := range all {
 		all[i].Often = []string{Distributions}
 	}
-	return all
+	uncounted := hideShards("limits do not count shared leaves", func(q meta.Range) bool { return !q.Reverse && q.Limit > 1 }).detectedBy(ruleDistributedKeys)
+	uncounted.Often = []string{Tenants}
+	return append(all, uncounted)
 }
 
 // hideShards returns a mutation in which the matching queries find nothing in the shards of a cursor.

@@ -360,6 +360,9 @@ func (m *metaNet) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 		if k := (len(page.Items) + 1) / 2; err == nil && k < len(page.Items) && m.net.world.coin(r, "short", odds) {
 			page.Items, page.More = page.Items[:k:k], true
 		}
+		if len(page.Items) > 0 && page.Items[0].Record.Kind() == meta.KindKeyList {
+			m.net.world.count("key lists read")
+		}
 		return page, err
 	})
 }

@@ -32,7 +32,7 @@ const (
 	falseAlarmRate = 1e-8
 	// reorderOneIn is how rarely a claim may begin with the record that usually comes second.
 	reorderOneIn = 4
-	// preferenceOneIn is how rarely a claim may look beyond a distributed backlog: at another segment, or at an ordered first record.
+	// preferenceOneIn is how rarely a claim may look beyond a distributed backlog: at another segment, or at the first record if it tracks keys.
 	preferenceOneIn = 8
 )
 
@@ -146,7 +146,7 @@ func (s *starvation) exceedsBound(pm *unfinishedMessage, wt *messageWait) bool {
 		segmentOneIn *= preferenceOneIn
 	}
 	inSegment, ofSegment := responsesFor(wt.ahead, s.turnOneIn(pm)), responsesFor(0, segmentOneIn)
-	if wt.passed > inSegment && s.w.hasShards && s.latest.sub.OrderedByKey() {
+	if wt.passed > inSegment && s.w.hasShards && s.latest.sub.TracksKeys() {
 		if c := s.recordOf(pm.id); c == nil || c.Leaf == "" {
 			inSegment *= preferenceOneIn
 		}
@@ -175,6 +175,11 @@ func (s *starvation) turnOneIn(pm *unfinishedMessage) int {
 	}
 	if sub.TracksKeys() || sub.Fair { // the usual scan, or one for the messages that it has overtaken
 		oneIn *= 2
+	}
+	// Keys with fewer messages in flight may always win a fair claim's turns. A message that loses once is passed over, and then one claim in
+	// reorderOneIn keeps the usual order. Turns never hold back a redelivery.
+	if sub.Fair && pm.state.deliveries() == 0 {
+		oneIn *= reorderOneIn
 	}
 	return oneIn
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // Tenants is the element of Options.Often that is like Distributions, but with slow jobs of a few keys. Their limit or order blocks the
-// backlog, so that it moves to chains (see claim_chaining.go in package consume).
+// backlog, so that sorts move it to shared leaves and chains (see claim_sort.go in package consume).
 const Tenants = "tenants"
 
 func (l *workload) setUpTenants(s *subSpec) {
@@ -20,18 +20,22 @@ func (l *workload) setUpTenants(s *subSpec) {
 	}
 }
 
-// countChaining counts the moves to chains under a lease, and the updates of a chain that both finish and claim messages.
-func (t *txn) countChaining(c *cursorChange) {
+// countSorts counts the moves to shared leaves and to chains, and the updates of a chain that both finish and claim messages.
+func (t *txn) countSorts(c *cursorChange) {
 	w, kind := t.m.w, string(t.m.w.backlogKind())
-	var leased bool
-	if c.root != nil {
-		first, _ := c.root.before.(*record.Cursor)
-		leased = first != nil && first.Leaves.Distribution.State == record.DistributionBegun
+	if !t.m.subs[c.sub].TracksKeys() {
+		return
 	}
-	moves := leased && slices.ContainsFunc(t.cursors, func(c *change) bool {
-		leaf, _ := c.after.(*record.Cursor)
-		return c.before == nil && leaf != nil && leaf.Chain() != ""
-	})
+	before, after := c.rootDistributions()
+	shares := slices.ContainsFunc(c.created, isDistributedLeaf)
+	chains := slices.ContainsFunc(c.created, func(leaf *record.Cursor) bool { return leaf.Chain() != "" })
+	moves := chains && before != after // an ordinary split keeps the distribution
+	sources := 0
+	for _, changed := range t.cursors {
+		if leaf, _ := changed.before.(*record.Cursor); chains && isDistributedLeaf(leaf) {
+			sources++
+		}
+	}
 	var movesClaims, acks, claims bool
 	for off, was := range c.before {
 		is, unfinished := c.after[off]
@@ -41,10 +45,18 @@ func (t *txn) countChaining(c *cursorChange) {
 		}
 	}
 	w.countEvents(map[string]bool{
-		kind + " backlogs moved to chains":   moves,
-		kind + " chains continued by an ack": acks && claims,
-		"claims moved under a lease":         movesClaims,
-		"moves to chains in a successor":     moves && len(t.m.ancestry(c.seg)) > 1,
-		"moves to chains that arrive late":   moves && t.m.cause.late,
+		kind + " spills":                             shares && !c.distributes(),
+		kind + " sorts":                              c.distributes(),
+		kind + " backlogs moved to chains":           moves,
+		kind + " moves from shared leaves to chains": sources > 0,
+		kind + " chains continued by an ack":         acks && claims,
+		"sorts into shards":                          c.distributes() && after.State == record.DistributionWritten,
+		"sorts without shards":                       c.distributes() && after.State != record.DistributionWritten,
+		"sorts that move every key":                  moves && after.State == record.DistributionSorting,
+		"claims moved by a sort":                     movesClaims,
+		"moves from several shared leaves":           sources > 1,
+		"moves from a shared leaf alone":             sources > 0 && c.root == nil,
+		"moves to chains in a successor":             moves && len(t.m.ancestry(c.seg)) > 1,
+		"moves to chains that arrive late":           moves && t.m.cause.late,
 	})
 }

@@ -143,7 +143,7 @@ func (w *pendingWalk) walkLeaves(ctx context.Context, seg *record.Segment, leave
 				continue
 			}
 			// If the first record was visited before the leaves, the position is still one of its offsets.
-			overlaps := w.sub.OrderedByKey() && leaf.Chain() == "" && leaf.Leaf != last.Leaf // distributed leaves
+			overlaps := w.sub.TracksKeys() && leaf.Chain() == "" && leaf.Leaf != last.Leaf // shared leaves
 			if leaf.Chain() != last.Chain() || last.Leaf == "" && w.sub.TracksKeys() || overlaps {
 				w.pos.offset = 0
 			}

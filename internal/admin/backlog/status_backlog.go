@@ -141,7 +141,7 @@ func (s *Service) oldestDueLeaf(ctx context.Context, sub *record.Subscription, c
 	var oldest *record.Cursor
 	reads := readLimit{limit: cursors.MaxDueLeaves}
 	for _, d := range due {
-		// The name of a leaf without a chain has its first offset. With ordering, such leaves can overlap.
+		// The name of a leaf without a chain has its first offset. Shared leaves can overlap.
 		if named := (record.Cursor{Leaf: d.Leaf}); oldest != nil && named.Chain() == "" && named.LeafRange().Lo >= oldest.Committed {
 			continue
 		}

@@ -102,6 +102,7 @@ var simpleLosses = map[meta.Kind]string{
 	meta.KindFiles:            "the progress of the Parquet export, which may export messages again",
 	meta.KindCleaner:          "the progress of compaction by key, which starts over",
 	meta.KindCancelMarks:      "the cancellation of up to 1,024 jobs, which then run if they are still waiting",
+	meta.KindKeyList:          "a copy of some messages' keys, which claims read from their batches instead",
 	meta.KindUnlocatedJobs:    "the status of some delayed or redriven jobs, once their bodies are freed",
 	meta.KindJobProgress:      "the last progress of a job",
 	meta.KindJobCounter:       "a part of a subscription's totals, whose jobs then count as removed",

@@ -1,7 +1,7 @@
 // Package admission has the rules by which optional features hold back messages that are due. Each implements
 // cursors.Admission, and has a function that adds it to a scan:
 //
-//	DeferFloods  fairness
+//	DeferFloods  fairness, also through Turns.AddTo
 //	Exclude      the probes of a trigger
 //	LimitKeys    ordering by key, and the limit on a key's messages in flight
 //	LimitMessageGroups  FIFO claims

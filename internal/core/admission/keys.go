@@ -24,8 +24,9 @@ type KeyState struct {
 	InAncestors map[logview.KeyHash]int
 	// Kept counts, by key, further messages in flight, whose claims a seek has kept.
 	Kept map[logview.KeyHash]int
-	// Distributed has the keys of the messages in the cursor's distributed leaves.
-	Distributed map[queue.Offset]logview.KeyHash
+	// Shared has the keys of the messages in the cursor's shared leaves, of which the last was admitted at SharedAt.
+	Shared   map[queue.Offset]logview.KeyHash
+	SharedAt queue.Millis
 	// FirstOfKey selects at most one message of each key.
 	FirstOfKey bool
 	// WithLeaves has a finder for each segment whose leaves have to be searched for each key.
@@ -34,10 +35,12 @@ type KeyState struct {
 	FIFO bool
 	// MaxActiveRuns, unless 0, ends the scan once it has skipped that many runs of messages whose keys are only active.
 	MaxActiveRuns int
-	// Stalls, unless nil, is called once if the scan mostly finds blocked messages, with the chains that it has met. It decides whether the scan ends.
-	Stalls func(ctx context.Context, chained []record.Chain) (bool, error)
-	// StallsAtChain makes a single blocked message suffice if its key has a chain, which every scan would have to read.
-	StallsAtChain bool
+	// FreeSlots, unless nil, is how many messages the consumer can start at once. It claims any others ahead.
+	FreeSlots *int
+	// MayStall ends the scan if it mostly finds blocked messages.
+	MayStall bool
+	// Stuck, unless nil, makes a single blocked message suffice for that if its key is listed or has a chain. Every poll would read those leaves.
+	Stuck map[record.Chain]bool
 }
 
 // KeyRule makes messages wait for earlier unfinished messages of their key.
@@ -93,11 +96,7 @@ func LimitKeys(ctx context.Context, sc *cursors.Scanner, state KeyState) (*KeyRu
 	for key, n := range state.Kept {
 		r.countUnfinished(key, n)
 	}
-	for _, key := range state.Distributed {
-		if key != logview.NoKey {
-			r.block(key)
-		}
-	}
+	r.countShared()
 	if len(state.WithLeaves) > 0 {
 		r.searched = make(map[logview.KeyHash]bool)
 	}
@@ -124,7 +123,8 @@ func (r *KeyRule) Admit(ctx context.Context, m cursors.Message) (bool, error) {
 	if r.active.skip(key, m.Offset) {
 		r.sc.AtActiveKeys = true
 	}
-	return false, r.noteBlocked(ctx, key)
+	r.noteBlocked(m)
+	return false, nil
 }
 
 // Observe implements cursors.Admission.
@@ -158,6 +158,23 @@ func (r *KeyRule) countUnfinished(key logview.KeyHash, n int) {
 		r.block(key)
 	} else {
 		r.counts[key] += n
+	}
+}
+
+// countShared counts the messages in shared leaves. If the scan is in one of those, only a key's messages in earlier leaves count.
+func (r *KeyRule) countShared() {
+	own := make(map[logview.KeyHash]queue.Offset) // each key's first message in the scanned leaf
+	if cur := r.state.Record; cur.Leaf != "" {
+		for off, key := range r.state.Shared {
+			if first, ok := own[key]; off < cur.Next && !cur.IsDone(off) && (!ok || off < first) {
+				own[key] = off
+			}
+		}
+	}
+	for off, key := range r.state.Shared {
+		if key != logview.NoKey && (r.state.Record.Leaf == "" || off < own[key]) {
+			r.countUnfinished(key, 1)
+		}
 	}
 }
 

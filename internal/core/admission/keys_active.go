@@ -43,8 +43,8 @@ func (r *KeyRule) findActiveKeys(ctx context.Context) error {
 		}
 	}
 	r.active = activeKeys{runs: make(map[logview.KeyHash]int, inFlight), limit: r.state.MaxActiveRuns}
-	if r.sc.Now.Sub(r.state.Record.Leaves.Distribution.At).Abs() < maxAge {
-		for _, key := range r.state.Distributed {
+	if r.sc.Now.Sub(r.state.SharedAt).Abs() < maxAge {
+		for _, key := range r.state.Shared {
 			r.active.runs[key] = 0
 		}
 	}

@@ -1,7 +1,6 @@
 package admission
 
 import (
-	"context"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
@@ -9,10 +8,10 @@ import (
 )
 
 // A scan has stalled once it has skipped the messages of minStalledKeys keys, and those are minStalledSkips and skipsPerSelected for each
-// message that it has selected. With fewer keys or messages, skipping them again costs less than their chains.
+// message that it has selected. With fewer keys or messages, skipping them again costs less than a sort.
 const (
 	minStalledKeys   = 16
-	minStalledSkips  = 32
+	minStalledSkips  = 64
 	skipsPerSelected = 4
 )
 
@@ -20,31 +19,30 @@ const (
 type stall struct {
 	keys              map[logview.KeyHash]bool
 	skipped, selected int
+	// skippedNew counts the skipped messages that no earlier scan has reached.
+	skippedNew int
 }
 
-// noteBlocked counts a message that its key has held back, and ends a scan that has stalled.
-func (r *KeyRule) noteBlocked(ctx context.Context, key logview.KeyHash) (err error) {
-	s := &r.stall
-	if r.state.Stalls == nil {
-		return nil
+// noteBlocked counts a message that its key has held back. It ends a scan that has stalled, and one that would mostly skip messages in order to
+// claim others ahead. Those would only wait in the consumer, and leave holes in the record.
+func (r *KeyRule) noteBlocked(m cursors.Message) {
+	key, s := m.Keys[0], &r.stall
+	if m.Selection != nil && m.Selection.Due == nil {
+		s.skippedNew++
 	}
+	if free := r.state.FreeSlots; free != nil && s.selected >= max(*free, 1) && s.skippedNew >= minStalledSkips+s.selected/2 {
+		r.sc.Filled = true
+		return
+	}
+	if _, active := r.active.runs[key]; active || !r.state.MayStall {
+		return
+	}
+	chain := cursors.ChainOf(key, 0)
 	if s.keys == nil {
 		s.keys = make(map[logview.KeyHash]bool)
 	}
 	s.keys[key] = true
 	s.skipped++
-	atChain := r.state.StallsAtChain && s.selected == 0 && slices.Contains(r.chained, cursors.ChainOf(key, 0))
-	if atChain || len(s.keys) >= minStalledKeys && s.skipped >= minStalledSkips+skipsPerSelected*s.selected {
-		r.sc.Stalled, err = r.state.Stalls(ctx, r.chained)
-		r.state.Stalls = nil
-	}
-	return err
+	staysBlocked := r.state.Stuck != nil && s.selected == 0 && (r.state.Stuck[chain] || slices.Contains(r.chained, chain))
+	r.sc.Stalled = staysBlocked || len(s.keys) >= minStalledKeys && s.skipped >= minStalledSkips+skipsPerSelected*s.selected
 }
-
-// holdAll is a rule that admits nothing.
-type holdAll struct{ admitAll }
-
-// HoldAll makes a scan skip every message that it does not discard.
-func HoldAll(sc *cursors.Scanner) { sc.AddRule(holdAll{}, cursors.Sequential) }
-
-func (holdAll) Admit(context.Context, cursors.Message) (bool, error) { return false, nil }

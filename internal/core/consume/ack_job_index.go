@@ -16,7 +16,7 @@ import (
 type recorder struct{}
 
 func (recorder) Supply(ctx context.Context, t *Transaction) (err error) {
-	s := t.attempt.planned[0].set.s
+	s := t.attempts[0].planned[0].set.s
 	succeeded := record.Ending{How: record.EndAcknowledged, Segment: t.Segment, Count: rangeset.Len(t.Offsets) - t.Removed - t.DeadLettered}
 	if t.Subscription.Policy().IndexesAcks && !t.Indexed && t.Removed+t.DeadLettered == 0 {
 		if succeeded.Jobs, err = s.describeJobs(ctx, t); err != nil {
@@ -24,9 +24,9 @@ func (recorder) Supply(ctx context.Context, t *Transaction) (err error) {
 		}
 	}
 	failed := record.Ending{How: record.EndDeadLettered, Count: t.DeadLettered}
-	t.Ops = append(t.Ops, record.EndJobs(t.Subscription, t.Record, s.Clock.Millis(), s.IDs, succeeded, failed)...)
-	if len(succeeded.Jobs) > 0 && len(t.Ops) > maxIndexedOps {
-		return queue.TooLarge("transaction", maxIndexedOps, int64(len(t.Ops)))
+	t.Ops = append(t.Ops, record.EndJobs(t.Subscription, t.Records[0], s.Clock.Millis(), s.IDs, succeeded, failed)...)
+	if room := maxIndexedOps - 2*(len(t.Records)-1); len(succeeded.Jobs) > 0 && len(t.Ops) > room {
+		return queue.TooLarge("transaction", int64(room), int64(len(t.Ops)))
 	}
 	return nil
 }
@@ -56,30 +56,31 @@ func (s *Service) describeJobs(ctx context.Context, t *Transaction) ([]record.In
 	return jobs, nil
 }
 
-// maxIndexedOps leaves room in a transaction for the update and the index of the leaves.
+// maxIndexedOps leaves room in a transaction for one update and the index of the leaves. Each further record takes up to two ops.
 const maxIndexedOps = meta.MaxTransactOps - 9
 
-// Attempts returns the number of the delivery of each message. It reads the cursor record, unless the update was planned from that
+// Attempts returns the number of the delivery of each message. It reads a cursor record, unless its update was planned from that
 // or the cache has the claim, whose number never changes. A claim that the record lacks has no number, and fails the update.
 func (t *Transaction) Attempts(ctx context.Context) (_ map[queue.Offset]uint32, err error) {
-	cur, planned := t.attempt.Read, t.attempt.planned
-	s := planned[0].set.s
-	// The first claim stands for all: an update of several is planned from a record that holds each of them.
-	lacksClaim := func(cur *record.Cursor) bool { return cur == nil || cur.Claims[planned[0].Claim].Attempt == 0 }
-	if lacksClaim(cur) {
-		cur = s.RecentCursor(t.Record)
-	}
-	if lacksClaim(cur) {
-		cur, err = s.Cursors.ReadWithRetry(ctx, t.Record)
-		if cur == nil {
-			return nil, err
-		}
-	}
 	attempts := make(map[queue.Offset]uint32, rangeset.Len(t.Offsets))
-	for i := range planned {
-		for _, r := range planned[i].offsets() {
-			for offset := r.Lo; offset < r.Hi; offset++ {
-				attempts[offset] = cur.Claims[planned[i].Claim].Attempt
+	for n, at := range t.attempts {
+		cur, s := at.Read, at.planned[0].set.s
+		// The first claim stands for all: an update of several is planned from a record that holds each of them.
+		lacksClaim := func(cur *record.Cursor) bool { return cur == nil || cur.Claims[at.planned[0].Claim].Attempt == 0 }
+		if lacksClaim(cur) {
+			cur = s.RecentCursor(t.Records[n])
+		}
+		if lacksClaim(cur) {
+			cur, err = s.Cursors.ReadWithRetry(ctx, t.Records[n])
+			if cur == nil {
+				return nil, err
+			}
+		}
+		for _, p := range at.planned {
+			for _, r := range p.offsets() {
+				for offset := r.Lo; offset < r.Hi; offset++ {
+					attempts[offset] = cur.Claims[p.Claim].Attempt
+				}
 			}
 		}
 	}

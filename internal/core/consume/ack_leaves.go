@@ -98,11 +98,14 @@ func (rs *receiptSet) settleInLeaves(
 // Trying the first record instead would cost a write.
 func (rs *receiptSet) findDistributed(ctx context.Context, leaves record.Leaves) *record.Cursor {
 	var leaf *record.Cursor // the ordinary path reports errors
-	if rs.recentlyDistributed(leaves) {
-		leaf, _ = rs.s.Cursors.GuessLeaf(ctx, rs.cursor(), rs.ranges[0].Lo)
-	}
-	if leaf == nil && rs.sub.TracksKeys() && leaves.Sharded() {
-		leaf, _ = rs.s.Cursors.ChainLeafAt(ctx, rs.cursor(), rs.ranges[0].Lo)
+	search := cursors.LeafSearch{Map: rs.m, Subscription: rs.sub, Segment: rs.seg}
+	switch shares := cursors.MayHaveSharedLeaves(rs.sub, leaves); {
+	case shares && rs.s.Clock.Millis().Sub(leaves.Distribution.At) <= cursors.DistributionTime:
+		leaf, _, _ = rs.s.Cursors.FindLeaf(ctx, search, rs.ranges[0], leaves)
+	case shares, rs.s.TuneForDynamoDB && rs.sub.TracksKeys() && rs.sub.Policy().Dispatched && rs.ranges[0].Lo < leaves.End:
+		leaf, _ = rs.s.Cursors.ChainLeafAt(ctx, search, rs.ranges[0].Lo)
+	case rs.recentlyDistributed(leaves):
+		leaf, _ = rs.s.Cursors.GuessLeaf(ctx, search, rs.ranges[0].Lo)
 	}
 	if len(rangeset.Subtract(rs.ranges, cursors.HeldBy(leaf, rs.claim))) > 0 {
 		return nil
@@ -111,7 +114,7 @@ func (rs *receiptSet) findDistributed(ctx context.Context, leaves record.Leaves)
 }
 
 func (rs *receiptSet) recentlyDistributed(leaves record.Leaves) bool {
-	return cursors.MayHaveShards(rs.sub, leaves) && rs.s.Clock.Millis().Sub(leaves.Distribution.At) <= cursors.DistributionTime
+	return leaves.Sharded() && rs.s.Clock.Millis().Sub(leaves.Distribution.At) <= cursors.DistributionTime
 }
 
 // cachedLeaves returns what this process knows about the leaves of the set's cursor.

@@ -42,7 +42,7 @@ func locateClaims(ctx context.Context, sets []*receiptSet) []*recordUpdate {
 	slices.SortStableFunc(c.missing, func(a, b queue.Receipt) int { return cmp.Compare(a.Lo, b.Lo) })
 
 	leaves := rs.cachedLeaves()
-	if rs.recentlyDistributed(leaves) {
+	if rs.recentlyDistributed(leaves) && !rs.sub.TracksKeys() {
 		c.searchLeaves(ctx, queue.MaxOffset, c.guessLeaf, c.sample)
 	}
 	if slices.ContainsFunc(c.missing, func(r queue.Receipt) bool { return r.Hi > leaves.End || rs.sub.TracksKeys() }) {
@@ -54,11 +54,39 @@ func locateClaims(ctx context.Context, sets []*receiptSet) []*recordUpdate {
 		leaves = rs.s.cache.noteLeaves(cursorID{rs.sub.ID, rs.seg.ID}, first.Leaves)
 	}
 	choose := c.sample
-	if rs.sub.TracksKeys() && !leaves.Sharded() {
-		choose = c.onePerChain
+	if rs.sub.TracksKeys() {
+		c.searchSharedLeaves(ctx, leaves)
+		choose, leaves.Distribution = c.onePerChain, record.Distribution{}
 	}
 	c.searchLeaves(ctx, leaves.End, func(ctx context.Context, r queue.Receipt) *recordUpdate { return c.findLeaf(ctx, r, leaves) }, choose)
 	return c.found
+}
+
+// searchSharedLeaves looks for the missing messages in the cursor's shared leaves.
+func (c *claimSearch) searchSharedLeaves(ctx context.Context, leaves record.Leaves) {
+	if len(c.missing) == 0 || !cursors.MayHaveSharedLeaves(c.rs.sub, leaves) {
+		return
+	}
+	if leaves.Sharded() {
+		if guess := c.guessLeaf(ctx, c.missing[0]); guess != nil {
+			c.add(guess)
+		}
+	}
+	if len(c.missing) == 0 {
+		return
+	}
+	for leaf, err := range c.rs.s.Cursors.SharedLeavesUpTo(ctx, c.rs.cursor(), c.missing[len(c.missing)-1].Hi-1, leaves) {
+		if err == nil && leaf.Chain() == "" && !c.has(leaf) {
+			c.add(&recordUpdate{cur: leaf})
+		}
+		if len(c.missing) == 0 {
+			return
+		}
+	}
+}
+
+func (c *claimSearch) has(cur *record.Cursor) bool {
+	return slices.ContainsFunc(c.found, func(u *recordUpdate) bool { return u.cur.Leaf == cur.Leaf })
 }
 
 // searchLeaves looks for the missing messages below end, in rounds. choose returns the indexes of the receipts to look up in a
@@ -75,7 +103,7 @@ func (c *claimSearch) searchLeaves(
 		for i, leaf := range leaves {
 			r := &pending[chosen[i]]
 			holds := leaf != nil && leaf.cur.Claims[r.Claim].Holds(r.Lo)
-			if leaf != nil && !slices.ContainsFunc(c.found, func(u *recordUpdate) bool { return u.cur.Leaf == leaf.cur.Leaf }) {
+			if leaf != nil && !c.has(leaf.cur) {
 				c.add(leaf)
 				added = append(added, leaf)
 			} else if holds { // the leaf has been added before, perhaps in another state

@@ -14,7 +14,8 @@ import (
 )
 
 // This file settles the claims that one request has in a cursor with one update for each record. An update for each claim would
-// rewrite the same record many times, and on DynamoDB the transactions among those updates would cancel each other.
+// rewrite the same record many times, and on DynamoDB the transactions among those updates would cancel each other. Updates with
+// further writes also share those writes (see Transaction).
 //
 // A shared update handles only messages that their claim holds. settleSet gets the others, and finds out what has become of them.
 // It also gets those whose shared update keeps conflicting, because an update of a single claim conflicts only if the claim has lost messages.
@@ -25,6 +26,12 @@ import (
 // sharesUpdates reports whether the sets of one cursor are worth the reads that settleShared makes.
 func sharesUpdates(sets []*receiptSet, a action) bool {
 	rs := sets[0]
+	if a.plan != nil && rs.sub.TracksKeys() && rangeset.Len(rs.ranges) > 1 && len(a.suppliers(rs.sub)) > 0 {
+		// A read costs much less than a transaction for each chain. A function's cache often lacks the latest leaves.
+		if rs.s.TuneForDynamoDB || rs.ranges[0].Lo < rs.cachedLeaves().End {
+			return true
+		}
+	}
 	if a.plan == nil || len(sets) > 1 || a.effect != finishes || !cursors.RoundRobin(rs.sub) {
 		return a.plan != nil && len(sets) > 1
 	}

@@ -51,7 +51,10 @@ type settleAttempt struct {
 	// A planFunc adds the deadLetters that its update moves, and sets exact if the update must fail after any change of the claim.
 	deadLetters []move.Message
 	exact       bool
-	// removed and deadLettered are those of the Transaction.
+	// records are those of the attempt's Transaction, if it has one. refused is set if a supplier has failed.
+	records []meta.Key
+	refused bool
+	// removed and deadLettered are the attempt's share of those of the Transaction.
 	removed, deadLettered int
 }
 
@@ -66,18 +69,31 @@ type plannedUpdate struct {
 // Repeating an update whose response was lost is safe: acks and extensions are idempotent, a second release finds nothing to
 // release, and an update with further writes fails its condition.
 func (s *Service) write(ctx context.Context, a action, pending []*recordUpdate) {
-	retry := cursors.NewRetry()
+	retry, suppliers, maxRecords := cursors.NewRetry(), a.suppliers(pending[0].sets[0].sub), s.maxRecords(pending[0].sets[0].sub)
 	for len(pending) > 0 {
 		planned := pending[:0]
 		for _, u := range pending {
-			if u.plan(ctx, a) {
+			if u.plan(ctx, a, len(suppliers) > 0) {
 				planned = append(planned, u)
 			}
 		}
+		if len(suppliers) > 0 {
+			for _, together := range divideUpdates(planned, maxRecords) {
+				supply(ctx, suppliers, together)
+			}
+		}
 		s.writeOnce(ctx, planned)
+		s.rereadAfterConflicts(ctx, planned)
 
 		pending = planned[:0]
 		for _, u := range planned {
+			if n := len(u.last.records); n > 1 && u.After == nil && queue.Is(u.Err, queue.KindTooLarge) {
+				maxRecords, u.Err, pending = min(maxRecords, (n+1)/2), nil, append(pending, u)
+				continue
+			}
+			if u.last.refused {
+				continue
+			}
 			again := u.accept(ctx, a)
 			// A shared update stands for many claims, and so does not wait for its retries to fail.
 			if a.effect == finishes && (u.shared() || !again || retry.IsLast()) {
@@ -120,8 +136,8 @@ func (u *recordUpdate) shared() bool { return u.lone == nil }
 // unknown reports whether an attempt may have taken effect without a response.
 func (u *recordUpdate) unknown() bool { return len(u.unconfirmed) > 0 }
 
-// plan prepares the next attempt, and reports whether there is one.
-func (u *recordUpdate) plan(ctx context.Context, a action) bool {
+// plan prepares the next attempt, and reports whether there is one. guard is as for combine.
+func (u *recordUpdate) plan(ctx context.Context, a action, guard bool) bool {
 	u.last = settleAttempt{Settlement: cursors.Settlement{Read: u.cur, StartsChain: u.startsChain}}
 	at := &u.last
 	for _, rs := range u.sets {
@@ -142,9 +158,8 @@ func (u *recordUpdate) plan(ctx context.Context, a action) bool {
 	}
 
 	rs := u.sets[0]
-	suppliers := a.suppliers(rs.sub)
 	var err error
-	if at.Update, err = u.combine(len(suppliers) > 0); err != nil {
+	if at.Update, err = u.combine(guard); err != nil {
 		return false
 	}
 	if u.shared() && u.cur.Chain().Number() != ratelimit.Total {
@@ -152,12 +167,6 @@ func (u *recordUpdate) plan(ctx context.Context, a action) bool {
 	}
 	if len(at.deadLetters) > 0 {
 		at.Commit = rs.s.Mover.DeadLetterCommit(ctx, rs.moveSource(u.cur, u.view), at.deadLetters)
-	}
-	if len(suppliers) > 0 {
-		if err := at.supply(ctx, suppliers); err != nil {
-			u.Err = err
-			return false
-		}
 	}
 	return true
 }
@@ -181,32 +190,6 @@ func (u *recordUpdate) combine(guard bool) (meta.Op, error) {
 	return cursors.CombineUpdates(u.cur, updates)
 }
 
-// supply adds the further writes to the attempt.
-func (at *settleAttempt) supply(ctx context.Context, suppliers []Supplier) error {
-	rs := at.planned[0].set
-	t := &Transaction{Topic: rs.m, Subscription: rs.sub, Segment: rs.seg.ID, Record: at.Update.Target(), attempt: at}
-	for i := range at.planned {
-		t.Offsets = append(t.Offsets, at.planned[i].offsets()...)
-	}
-	t.Offsets = rangeset.Union(t.Offsets)
-	for _, s := range suppliers {
-		if err := s.Supply(ctx, t); err != nil {
-			return err
-		}
-	}
-	at.Ops, at.removed, at.deadLettered = t.Ops, t.Removed, t.DeadLettered
-	if t.Commit != nil {
-		at.Commit = func(ops []meta.Op) (meta.Result, error) {
-			results, err := t.Commit(ops)
-			if err != nil {
-				return meta.Result{}, err
-			}
-			return results[0], nil
-		}
-	}
-	return nil
-}
-
 // offsets returns the messages that the update changes.
 func (p *plannedUpdate) offsets() []record.OffsetRange {
 	offsets := slices.Concat(p.Done, p.Extend)
@@ -216,8 +199,9 @@ func (p *plannedUpdate) offsets() []record.OffsetRange {
 	return rangeset.Union(offsets)
 }
 
-// writeOnce makes the planned attempts.
+// writeOnce makes the planned attempts that no supplier has refused.
 func (s *Service) writeOnce(ctx context.Context, updates []*recordUpdate) {
+	updates = slices.DeleteFunc(slices.Clone(updates), func(u *recordUpdate) bool { return u.last.refused })
 	switch len(updates) {
 	case 0:
 	case 1:
@@ -232,6 +216,22 @@ func (s *Service) writeOnce(ctx context.Context, updates []*recordUpdate) {
 			updates[i].Settled = settled
 		}
 	}
+}
+
+// rereadAfterConflicts reads the records whose Transaction has failed because of another. The store names only the first failed
+// condition, but after a lost response all of them fail. If the read fails too, the conditions still guard the next attempt.
+func (s *Service) rereadAfterConflicts(ctx context.Context, updates []*recordUpdate) {
+	updates = slices.DeleteFunc(slices.Clone(updates), func(u *recordUpdate) bool { return !u.failedWithAnother() })
+	items, _ := meta.GetEach(ctx, s.Meta, updates, func(u *recordUpdate) meta.Key { return u.last.Update.Target() })
+	for i, item := range items {
+		updates[i].cur, _ = item.Record.(*record.Cursor)
+	}
+}
+
+// failedWithAnother reports whether the attempt has failed on the condition of another cursor record of its Transaction.
+func (u *recordUpdate) failedWithAnother() bool {
+	failed, ok := meta.AsConditionFailed(u.Err)
+	return ok && u.After == nil && failed.Key != u.last.Update.Target() && slices.Contains(u.last.records, failed.Key)
 }
 
 // accept evaluates the result of an attempt, and reports whether the record needs another.
@@ -258,9 +258,9 @@ func (u *recordUpdate) accept(ctx context.Context, a action) (again bool) {
 	switch {
 	case !queue.Retryable(u.Err), queue.Is(u.Err, queue.KindCanceled):
 		return false
-	case at.Commit != nil: // it has made its own retries, and a move of dead letters also those after a lost response
+	case at.HasCommit(): // it has made its own retries, and a move of dead letters also those after a lost response
 		return unknown && len(at.deadLetters) == 0
-	case len(at.Ops) > 0 && rs.s.TuneForDynamoDB:
+	case at.Joint != nil && rs.s.TuneForDynamoDB:
 		// The driver has retried a throttled transaction, and each further attempt locks records and uses up write units that
 		// other acks need.
 		return !queue.Is(u.Err, queue.KindThrottled)
@@ -268,14 +268,17 @@ func (u *recordUpdate) accept(ctx context.Context, a action) (again bool) {
 	return true
 }
 
-// findConflict returns the current record if the attempt has failed because of a change to it.
+// findConflict returns the current record if the attempt has failed because of a change to it, or to another of its Transaction.
 func (u *recordUpdate) findConflict(ctx context.Context) (_ *record.Cursor, conflict bool) {
 	rs, key := u.sets[0], u.last.Update.Target()
+	if u.failedWithAnother() {
+		return u.cur, true
+	}
 	// A Commit may have conditions on other records.
-	if failed, ok := meta.AsConditionFailed(u.Err); ok && (u.last.Commit == nil || failed.Key == key) {
+	if failed, ok := meta.AsConditionFailed(u.Err); ok && (!u.last.HasCommit() || failed.Key == key) {
 		return cursors.Current(failed), true
 	}
-	if u.last.Commit == nil || u.shared() || queue.Is(u.Err, queue.KindOutcomeUnknown) {
+	if !u.last.HasCommit() || u.shared() || queue.Is(u.Err, queue.KindOutcomeUnknown) {
 		return nil, false
 	}
 	// A Commit can fail before the store has checked the update, for example because its topic has been sealed. The read lets a

@@ -15,7 +15,7 @@ import (
 //
 //	claim.go         the request: find segments that may have messages, wait for a turn at their cursors, deliver
 //	claim_cursor.go  one turn at a cursor (segmentTurn), for all requests that were waiting: read it, and claim from its records
-//	claim_record.go  one attempt on a record of that cursor (recordAttempt): select messages, and write them as claimed
+//	claim_record.go  one attempt on a record of that cursor (recordAttempt): plan (package claimplan), and write the update
 //
 // A step that applies only to some subscriptions or deployments has a comment that begins with the feature's name.
 
@@ -207,7 +207,7 @@ func (c *claimPass) claimSegment(ctx context.Context, turn *segmentTurn) error {
 	w := &claimWaiter{pass: c, turn: turn}
 	var err error
 	switch {
-	case c.req.selector.span() != nil:
+	case c.req.selector.Span() != nil:
 		// Triggers: a claim within a span reads other leaves than a group would, so it competes like another process.
 		claimTogether(ctx, []*claimWaiter{w}, nil)
 	case c.req.drainOnly:

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -31,6 +33,22 @@ func wantCount(t *testing.T, what string, got []consumetest.Received, want int) 
 	}
 }
 
+// wantAfterSorts claims a message behind a blocked backlog. That may take several sorts, but no response may say that there are no messages.
+func wantAfterSorts(f *consumetest.Fixture, want string) {
+	f.T.Helper()
+	for range 20 {
+		got, err := f.Service.Claim(f.T.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1})
+		f.Must(err)
+		if bodies := consumetest.InOrder(f.T, got.Deliveries); bodies == want {
+			return
+		} else if bodies != "" || !got.More {
+			f.T.Fatalf("claimed %q, and More is %v; want %q", bodies, got.More, want)
+		}
+		f.Advance(100 * time.Millisecond)
+	}
+	f.T.Fatalf("%q has not been claimed after two seconds", want)
+}
+
 func TestSkippedMessagesShareAClaim(t *testing.T) {
 	f := consumetest.New(t, consumetest.Options{})
 	_, seg := f.CreateOrdered(nil)
@@ -40,6 +58,19 @@ func TestSkippedMessagesShareAClaim(t *testing.T) {
 	f.Ack("a", first)
 	rest := f.WantClaim("the rest of the key", 10, "a2 a3 a4")
 	teststore.WantOps(t, "ack", f.Count(func() { f.Ack("a", rest) }), "settle 1")
+}
+
+func TestSkippedMessagesOfABatchShareItsBytes(t *testing.T) {
+	const keys = 50
+	f := consumetest.New(t, consumetest.Options{})
+	_, seg := f.CreateOrdered(limitToOne)
+	records := make([]batch.Record, 2*keys+1) // two of each key, and one behind them
+	for i := range records {
+		records[i] = batch.Record{Key: fmt.Append(nil, i/2), Body: make([]byte, 1000)}
+	}
+	f.AddRecords(seg, true, records)
+	f.Ack("a", f.Claim("a", 2*keys))
+	wantCount(t, "the second message of each key", f.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: keys, MaxBytes: 120_000}), keys)
 }
 
 func TestScanWaitsForActiveKeysOnlyBriefly(t *testing.T) {
@@ -67,12 +98,12 @@ func TestScanWaitsForActiveKeysOnlyBriefly(t *testing.T) {
 				}
 				f.Advance(time.Millisecond)
 			}
-			f.WantClaim("behind the keys in flight", 10, "other")
+			wantAfterSorts(f, "other")
 		})
 	}
 }
 
-func TestOnlyKeysThatStayBlockedGetChains(t *testing.T) {
+func TestScanPassesKeysThatStayBlocked(t *testing.T) {
 	for name, block := range map[string]func(*consumetest.Fixture, []consumetest.Received){
 		"held": func(f *consumetest.Fixture, _ []consumetest.Received) { f.Advance(3 * time.Second) },
 		"failed": func(f *consumetest.Fixture, held []consumetest.Received) {
@@ -92,8 +123,8 @@ func TestOnlyKeysThatStayBlockedGetChains(t *testing.T) {
 
 			block(f, held)
 			wantCount(t, "the remaining keys", f.Claim("a", 1000), 400-256)
-			if f.CountLeaves(m, seg) == 0 {
-				t.Error("the blocked keys have no chains")
+			if n := f.CountLeaves(m, seg); n != 0 {
+				t.Errorf("the cursor has %d leaves, although its first record has room for the blocked messages", n)
 			}
 			f.WantValidCursors(m)
 		})
@@ -129,19 +160,24 @@ func TestChainsAreListedInsteadOfLookedUp(t *testing.T) {
 	f.AddKeys(seg, true, strings.Repeat(eachKey(40, "#stuck"), 101)+"other")
 	f.Claim("a", 40)
 	f.Advance(3 * time.Second)
-	f.WantClaim("behind the stuck keys", 1, "other")
+	wantAfterSorts(f, "other")
 	if n := f.CountLeaves(m, seg); n < 32 {
 		t.Fatalf("%d leaves, want more than the 16 marks that a claim lists for one key", n)
 	}
-	f.Advance(time.Second)
-	f.WantClaim("nothing", 1, "")
+	for range 3 { // until no more sorts follow
+		f.Advance(cursors.DistributionTime / 2)
+		f.WantClaim("nothing", 1, "")
+	}
+
+	f.AddKeys(seg, true, "new")
+	f.WantClaim("a key without a chain", 1, "new")
 
 	f.AddKeys(seg, true, eachKey(500, "#free"))
 	teststore.WantOps(t, "claim of 500 keys", f.Count(func() { wantCount(t, "free keys", f.Claim("a", 500), 500) }),
-		"get cursor 1, get head 1, get object 1, query chain 1, query due 1, take 1")
+		"get cursor 1, get head 1, get object 1, query 7, query chain 1, query cursor 2, query due 1, take 1")
 	for i := range 40 { // some marks are within the first list, and some beyond it
 		f.AddKeys(seg, false, fmt.Sprintf("%dstuck %[1]dnext", i))
-		f.WantClaim("behind a key with a chain", 1, fmt.Sprint(i, "next"))
+		wantAfterSorts(f, fmt.Sprint(i, "next"))
 	}
 }
 
@@ -183,19 +219,16 @@ func TestBriefFailuresGetNoChains(t *testing.T) {
 	for range 500 {
 		early = append(early, f.Claim("a", 1)...)
 	}
-	if len(early) == 0 || len(early) > 50 {
-		t.Fatalf("500 claims got %d new messages while the record was full of retries, want a few", len(early))
-	}
+	wantCount(t, "beside the retries", early, 100)
 	f.Ack("a", early)
-	if n := f.CountLeaves(m, seg); n != 0 || f.Registry.Rebalances.Load() == 0 {
-		t.Fatalf("%d leaves and %d requests for a split, want only requests", n, f.Registry.Rebalances.Load())
+	if n := countChains(f, m, seg); n != 0 {
+		t.Fatalf("%d keys have chains after one failure", n)
 	}
 	f.Advance(time.Second / 2)
 	failOrAck()
-	failOrAck() // the remaining early messages
 	f.AddKeys(seg, false, "new")
 	f.WantClaim("once the keys have failed twice", 10, "new")
-	if f.CountLeaves(m, seg) == 0 {
-		t.Error("the keys that keep failing have no chains")
+	if retries := len(f.Cursor(m, seg).Retries); retries > 0 {
+		t.Errorf("the keys that keep failing have %d retries in the first record", retries)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/admission"
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -37,14 +39,6 @@ func (c *claimPass) openAndEarlySegments(ctx context.Context, open map[queue.Seg
 		}
 	}
 	return segs
-}
-
-// ancestors describes what a subscription has not finished in the segments that precede a segment.
-type ancestors struct {
-	// keys counts, by key, the unfinished messages in the first records of their cursors.
-	keys map[logview.KeyHash]int
-	// withLeaves are the segments whose cursors also have leaves.
-	withLeaves []queue.SegmentID
 }
 
 // undrainedAncestors lists the ancestors of a segment that are not known to be drained. ok is false if there are too
@@ -104,21 +98,21 @@ func (g *claimGroup) readAncestors(ctx context.Context, turn *segmentTurn) (open
 		if err := sc.EachKey(ctx, cursors.AwaitingTokens(g.sub, cur), collectAwaiting); err != nil {
 			return false, err
 		}
-		if err := ancestor.read(ctx, g.s, g.sub, v, cur); err != nil {
+		if err := ancestor.Read(ctx, g.s.Cursors, g.sub, v, cur); err != nil {
 			return false, err
 		}
-		if cur.Leaves.Sharded() && len(g.members) == 1 { // a view is not for concurrent use
+		if cur.Leaves.Distributed() && len(g.members) == 1 { // a view is not for concurrent use
 			g.ancestor = ancestor
 		}
 		unfinishedKeys = slices.AppendSeq(unfinishedKeys, maps.Values(ancestor.Keys))
 		if cur.Leaves.End != 0 {
-			turn.ancestors.withLeaves = append(turn.ancestors.withLeaves, seg.ID)
+			turn.ancestors.WithLeaves = append(turn.ancestors.WithLeaves, seg.ID)
 		}
 	}
-	turn.ancestors.keys, _ = countKeys(unfinishedKeys)
+	turn.ancestors.Keys, _ = admission.CountKeys(unfinishedKeys)
 	for _, key := range awaitingTokens {
 		if key != logview.NoKey {
-			turn.ancestors.keys[key] = cursors.KeyWindow(g.sub)
+			turn.ancestors.Keys[key] = cursors.KeyWindow(g.sub)
 		}
 	}
 	return true, nil
@@ -133,7 +127,7 @@ func isFinished(first *record.Cursor, end queue.Offset) bool {
 type ancestorState struct {
 	first *record.Cursor
 	view  *logview.View
-	distributedKeys
+	claimplan.SharedCache
 }
 
 // readAncestor reads the head and the first record of an ancestor, unless the pass has just done so for another successor. Those of a contended
@@ -189,16 +183,13 @@ func (g *claimGroup) awaitsDrain(ancestor *record.Cursor) bool {
 	return false
 }
 
-// count counts the unfinished messages that a chain's key has in earlier segments. It stops once they are
+// countInAncestors counts the unfinished messages that a chain's key has in earlier segments. It stops once they are
 // enough to block the key.
-func (a ancestors) count(ctx context.Context, store *cursors.Store, sub *record.Subscription, chain record.Chain) (n int, _ error) {
-	for key, count := range a.keys {
-		if cursors.ChainOf(key, 0) == chain {
-			n = count
-		}
-	}
-	for i := 0; i < len(a.withLeaves) && n < cursors.KeyWindow(sub); i++ {
-		inLeaves, err := store.CountInChain(ctx, sub, a.withLeaves[i], chain)
+func (g *claimGroup) countInAncestors(ctx context.Context, turn *segmentTurn, chain record.Chain) (int, error) {
+	a, store, sub := &turn.ancestors, g.s.Cursors, g.sub
+	n := a.Keys[logview.KeyHash(chain.Number())]
+	for i := 0; i < len(a.WithLeaves) && n < cursors.KeyWindow(sub); i++ {
+		inLeaves, err := store.CountInChain(ctx, sub, a.WithLeaves[i], chain)
 		if err != nil {
 			return 0, err
 		}

@@ -123,12 +123,16 @@ func wantNewTenantPasses(t *testing.T, jobs, tenants int, rule func(*record.Subs
 	for range 2 { // these look at the chains of the last split
 		held = append(held, b.Claim("a", 1000)...)
 	}
-	b.WantOps("an empty claim", "get cursor 1, get head 1, query due 1", func() { b.WantClaim("at the limit", 100, "") })
+	emptyClaim := "get cursor 1, get head 1"
+	if b.CountLeaves(b.m, b.seg) > 0 {
+		emptyClaim += ", query due 1"
+	}
+	b.WantOps("an empty claim", emptyClaim, func() { b.WantClaim("at the limit", 100, "") })
 
 	b.send("next")
 	_, commits = b.claimUntil("next", 1)
-	if commits != 2 {
-		t.Errorf("the next tenant's job took %d commits, want its claim and one split", commits)
+	if commits > 2 {
+		t.Errorf("the next tenant's job took %d commits, want its claim and at most one split", commits)
 	}
 	if leaves := b.CountLeaves(b.m, b.seg); leaves > tenants/4 {
 		t.Errorf("a status reads %d leaves, want at most %d", leaves, tenants/4)
@@ -175,6 +179,7 @@ func TestNewTenantPassesAMixedBacklogInASplitSegment_Slow(t *testing.T) {
 // newTenantWithLastJob returns a backlog in which every tenant is at its limit of one job. The returned job is the last in its tenant's chain.
 func newTenantWithLastJob(t *testing.T) (*mixedBacklog, consumetest.Received) {
 	b := newMixedBacklog(t, 0, 0, 1, func(s *record.Subscription) { s.MaxInFlightPerKey = 1 })
+	b.Service.Cursors.LargeRecords = false // so that the running jobs do not fit into the first record
 	b.send("rare")
 	var round []string
 	for i := range 200 {

@@ -53,7 +53,7 @@ func newBusyWorker(t *testing.T, l busyLoad) *busyWorker {
 	f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) {
 		d.MaxCursorBytes, d.TuneForDynamoDB = 64<<10, l.lambda
 		if l.leaves {
-			d.MaxCursorBytes = 200
+			d.MaxCursorBytes = 150
 		}
 	}})
 	m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {

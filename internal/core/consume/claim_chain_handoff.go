@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
-	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -26,9 +26,12 @@ const (
 	maxUnrenewed, renewalOneIn = 8, 4
 )
 
+// competesForChains reports whether the request is one of many, each in its own process, that claim from chains. A trigger claims from one process.
+func (g *claimGroup) competesForChains() bool { return g.sorts() && !g.sub.Policy().Dispatched }
+
 // sharesChains reports whether processes have competed for the cursor, so that they probably do for its chains too.
 func (g *claimGroup) sharesChains(turn *segmentTurn) bool {
-	return g.competesForChains() && turn.first.Leaves.Sharded()
+	return g.competesForChains() && turn.first.Leaves.Distributed()
 }
 
 // addAckedChains adds the chains of the piggybacked acks to the first page of due leaves. One update then acknowledges a message and claims the
@@ -93,7 +96,9 @@ func (g *claimGroup) leavesEntryToOthers(ctx context.Context, turn *segmentTurn,
 		return false
 	}
 	sealed := turn.seg.Sealed != 0 || turn.view.Head != nil && turn.view.Head.Sealed
-	awaited := d.leaf == nil && sealed // the entry keeps the segment from being drained
+	// The entry of an empty chain keeps the segment from being drained. If a failure has left its mark too, that blocks an ordered key.
+	blocks := g.sub.OrderedByKey() && (len(turn.first.Retries) > 0 || claimplan.MaxNewMessages(turn.view, turn.first) > 0)
+	awaited := d.leaf == nil && (sealed || blocks)
 	if !lost && !awaited && turn.emptyLeaves < maxUnrenewed && g.s.random(renewalOneIn) > 0 {
 		return true
 	}
@@ -116,14 +121,4 @@ func (g *claimGroup) leavePageToOthers(turn *segmentTurn, size int, backlogged b
 		g.outpacedBy = max(g.outpacedBy, manyClaims)
 	}
 	return min(growth*size, maxSize)
-}
-
-// keyOfChain returns the key of all messages in the plan's record, or logview.NoKey if the scan has to read them. Those reads would give other
-// claims the time to take the same messages.
-func (p *plan) keyOfChain() logview.KeyHash {
-	chain := p.cur.Chain()
-	if !p.attempt.knowsKey || chain == "" || chain.Number() == uint64(p.cur.LeafRange().Lo) { // the chain of a message without a key
-		return logview.NoKey
-	}
-	return logview.KeyHash(chain.Number())
 }

@@ -111,7 +111,7 @@ func (b *chainBatch) claimChain(ctx context.Context, d *dueLeaf) error {
 	var wasDue queue.Millis
 	if d.leaf != nil {
 		wasDue = cursors.DueWithin(g.sub, d.leaf, cursors.KeyWindow(g.sub))
-		ahead, err := turn.ancestors.count(ctx, g.s.Cursors, g.sub, v.Chain)
+		ahead, err := g.countInAncestors(ctx, turn, v.Chain)
 		if err != nil {
 			return err
 		}

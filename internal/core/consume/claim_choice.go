@@ -10,34 +10,14 @@ import "github.com/spillway-mq/spillway/pkg/queue"
 // the timing of the requests.
 const repeatableCursorBytes = 64 << 10
 
-// choice names a decision between competing messages.
-type choice uint8
-
-const (
-	choiceSegment choice = iota
-	choiceAckedSegment
-	choiceRetryOrNew
-	choiceLeafOrFirstRecord
-	choiceFailingGroup
-	choiceFirstDeliveries
-	choiceOverdue
-	choiceNewBeforeLeaves
-	choiceFirstRecordFirst
-	choiceLeavesFirst
-	choiceFloodsFirst
-	choiceRenewal
-	choiceLaterLeaf
-	choiceLeafOfChain
-)
-
-// turnKey identifies a sequence of turns. Each choice has its own, or one option could always coincide with another's.
+// turnKey identifies a sequence of turns. Each choice has a name and a sequence of its own, or one option could always coincide with another's.
 type turnKey struct {
 	cursor cursorID
-	choice choice
+	choice string
 }
 
-// choose returns one of n options, counting from 0. seg is empty if the choice concerns the whole topic.
-func (c *claimPass) choose(what choice, seg queue.SegmentID, n int) int {
+// Choose returns one of n options, counting from 0. seg is empty if the choice concerns the whole topic.
+func (c *claimPass) Choose(what string, seg queue.SegmentID, n int) int {
 	if !c.s.Repeatable || n <= 1 {
 		return c.s.random(n)
 	}
@@ -53,13 +33,16 @@ func (c *claimPass) choose(what choice, seg queue.SegmentID, n int) int {
 	return turn % n
 }
 
-// share returns half of a response's messages, as the share of the kind that is scanned second. If the other kind competes
+// Random is for the choices that are random even with Deps.Repeatable.
+func (c *claimPass) Random(n int) int { return c.s.random(n) }
+
+// Share returns half of a response's messages, as the share of the kind that is scanned second. If the other kind competes
 // for an odd number, such as one, the choice decides which gets the last message.
-func (c *claimPass) share(what choice, seg queue.SegmentID, messages int, contested bool) int {
+func (c *claimPass) Share(what string, seg queue.SegmentID, messages int, contested bool) int {
 	if c.s.Repeatable && (!contested || messages%2 == 0) {
 		return messages / 2 // this uses up no turn
 	}
-	return (messages + c.choose(what, seg, 2)) / 2
+	return (messages + c.Choose(what, seg, 2)) / 2
 }
 
 // advanceTurns ends the turns that the pass has used. Only a delivery does that, because the number of empty polls and of

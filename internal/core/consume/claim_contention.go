@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/longpoll"
 	"github.com/spillway-mq/spillway/internal/core/segment"
@@ -90,16 +91,14 @@ func (c *claimPass) watchThrottling(ctx context.Context) context.Context {
 }
 
 // handleConflict follows the failed update of p. cur is the record that it found. It returns nil if the group should plan again, and
-// otherwise errYielded or errDistribute.
+// otherwise errYielded or claimplan.ErrDistribute.
 func (g *claimGroup) handleConflict(ctx context.Context, p *plan, cur *record.Cursor) error {
 	yields := g.yieldsAfterConflict(p)
-	leased := p.cur.Leaf == "" && g.respectsLease() && cursors.DistributionOf(cur, g.now) == record.DistributionBegun
+	leased := p.cur.Leaf == "" && g.supportsDistribution() && (cursors.DistributionOf(cur, g.now) == record.DistributionBegun || g.hasSlowJobs() && isSorted(cur, g.now))
 	contended := (yields || g.conflicts > maxConflicts) && g.s.hasOnlySmallClaims(cur)
 	switch {
-	case g.mayDistribute() && (leased || contended && g.isDistributable(ctx, p.view, cur)):
-		return errDistribute
-	case contended && g.prefersChains(cur), leased && g.mayChain() && !g.sub.OrderedByKey():
-		return errStalled
+	case g.mayDistribute() && (leased || contended && g.isDistributable(ctx, p.view, cur) && (!g.sorts() || g.maySort(cur))):
+		return claimplan.ErrDistribute
 	case yields, leased:
 		return errYielded
 	}
@@ -192,9 +191,6 @@ func (s *Service) cursorUnits(ctx context.Context, sub *record.Subscription, id 
 	if err != nil {
 		return 0
 	}
-	if sub.TracksKeys() && cursors.IsChaining(cur, s.Clock.Millis()) { // the first record is large only during a turn
-		return claims / cursors.SteadyChainsPerSecond * segment.MinSplitUnits
-	}
 	if cur.Leaves.End == 0 { // in leaves, each message may need updates of its own
 		claims *= float64(len(cur.Claims)) / float64(max(1, cur.InFlight()))
 	}
@@ -213,12 +209,6 @@ func (g *claimGroup) reportSaturation(ctx context.Context, turn *segmentTurn) {
 	}
 	lag, tolerated := g.now.Sub(max(loc.Ref.Created, loc.Ref.Visible)), queue.Offset(saturatedClaims*g.firstRequest.limits.MessagesLeft)
 	maxSilence := saturatedLag
-	if g.competesForChains() { // the backlog of a burst may last for minutes, in which each poll would read the empty successors too
-		maxSilence /= 2
-	}
-	if g.triedChaining { // what the turns can move does not depend on the size of a claim
-		tolerated = queue.Offset(cursors.SteadyChainsPerSecond * max(lag, saturatedLag).Seconds())
-	}
 	if g.triedDistribution { // that keeps the lag short, so the rate of the sends decides
 		maxSilence = steadySendGap
 		tolerated = queue.Offset(float64(tolerated) * max(lag.Seconds(), 0))
@@ -286,12 +276,4 @@ func (p *longPoll) backOff(ctx context.Context, pass *claimPass) (slept bool) {
 	}
 	p.Pause(ctx, time.Duration(p.s.random(int(p.lastBackoff.Milliseconds())))*time.Millisecond)
 	return true
-}
-
-// skipsLookahead reports whether a plan whose next messages all have different keys reads no further keys. While the subscription is
-// busy and hardly any message waits for its key, only a few plans look ahead. Otherwise every process would read every batch.
-func (p *plan) skipsLookahead() bool {
-	const minClaims, oneIn = 3, 32
-	busy := len(p.cur.Claims) >= minClaims && p.pass.now.Sub(p.cur.LastClaim).Abs() < cursors.MaxActiveTime || len(p.pass.m.Open) >= queue.MaxSplit
-	return p.s.TuneForDynamoDB && !p.pass.distributes && busy && len(p.cur.Retries) <= max(len(p.cur.Claims), minClaims) && p.s.random(oneIn) > 0
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/ratelimit"
@@ -19,7 +20,7 @@ import (
 // segmentTurn is one turn at the cursor of a segment. It has what the attempts on the cursor's records share.
 //
 // One goroutine uses it at a time: that of the request until it waits for the cursor, then that of the group. The comments say which
-// functions write each field. Plans never do, because they see only a recordAttempt.
+// functions write each field. Plans see only a claimplan.Source.
 type segmentTurn struct {
 	seg *record.Segment
 
@@ -40,13 +41,15 @@ type segmentTurn struct {
 	// allowance is nil unless the subscription has a rate limit. claimAllowance sets it.
 	allowance *ratelimit.Allowance
 	// ancestors describes the predecessors that are not drained. readAncestors sets it, and claimAllowance clears it.
-	ancestors ancestors
-	// horizon limits the lookahead of a fair subscription. lookahead.search advances it.
-	horizon horizon
+	ancestors cursors.Ancestors
+	// horizon limits the lookahead of a fair subscription. Plans advance it.
+	horizon claimplan.Horizon
 
 	// claimFirstRecord copies these from the results of its attempts. splitFirstRecord sets progressed too, and claimRecords clears
 	// scanTruncated for each round.
 	scanTruncated, scanIncomplete, stoppedInBacklog, outgrown, fullOfRetries, progressed bool
+	// contested is cursors.SplitOptions.Contested. returnToLeaves sets it.
+	contested bool
 	// expired are the expired messages that updates have skipped. Every write appends to it, and finishCursor takes it.
 	expired []logview.ExpiredRange
 
@@ -57,8 +60,8 @@ type segmentTurn struct {
 // attemptOnFirstRecord returns an attempt on the cursor's first record.
 func (turn *segmentTurn) attemptOnFirstRecord() *recordAttempt {
 	return &recordAttempt{
-		seg: turn.seg, view: turn.view, cur: turn.first, allowance: turn.allowance, inFlightElsewhere: turn.inFlightElsewhere,
-		deadline: turn.deadline, leafClaims: turn.leafClaims, ancestors: turn.ancestors, horizon: &turn.horizon, distributed: &turn.distributed,
+		Segment: turn.seg, View: turn.view, cur: turn.first, Allowance: turn.allowance, inFlightElsewhere: turn.inFlightElsewhere,
+		Deadline: turn.deadline, leafClaims: turn.leafClaims, Ancestors: turn.ancestors, Horizon: &turn.horizon, Shared: &turn.shared,
 	}
 }
 
@@ -131,22 +134,14 @@ func (g *claimGroup) claimCursor(ctx context.Context, turn *segmentTurn) (result
 		err = g.claimRecords(ctx, turn)
 	}
 
-	// A group takes each of these steps at most once, in either order.
-	for {
-		switch {
-		case errors.Is(err, errDistribute):
-			// Contention on DynamoDB: the backlog moves to many leaves, so that claims no longer compete for one record.
-			err = g.distribute(ctx, turn)
-		case errors.Is(err, errStalled):
-			// Ordering and limits by key on DynamoDB: a blocked backlog moves to chains, so that polls no longer scan it.
-			err = g.chainBacklog(ctx, turn)
-		default:
-			return err
-		}
-		if err == nil {
-			err = g.claimRecords(ctx, turn)
-		}
+	// Contention and blocked backlogs on DynamoDB: one claim moves the messages to leaves, so that the others no longer compete for one record.
+	if !errors.Is(err, claimplan.ErrDistribute) {
+		return err
 	}
+	if err := g.distribute(ctx, turn); err != nil {
+		return err
+	}
+	return g.claimRecords(ctx, turn)
 }
 
 // claimRecords claims from the records of a cursor. That is usually one record, and then the loop runs once.
@@ -156,9 +151,6 @@ func (g *claimGroup) claimRecords(ctx context.Context, turn *segmentTurn) error 
 		if done, err := g.claimDistributed(ctx, turn); done || err != nil {
 			return err
 		}
-	}
-	if g.needsChaining(turn) {
-		return errStalled
 	}
 	for range cursors.MaxAttempts {
 		wanted := g.MessagesLeft
@@ -198,6 +190,9 @@ func (g *claimGroup) claimFirstRecord(ctx context.Context, turn *segmentTurn, a 
 	if r.wrote {
 		turn.scanTruncated, turn.outgrown, turn.leafClaims = r.scanTruncated, r.outgrown, 0
 	}
+	if err == nil && r.scanned {
+		g.leaveShards(ctx, turn)
+	}
 	return err
 }
 
@@ -208,11 +203,9 @@ func (g *claimGroup) finishCursor(ctx context.Context, turn *segmentTurn, result
 	if yielded && turn.first != nil {
 		g.fail(g.s.flushLeafClaims(ctx, turn)) // the yielded update would have counted them for the in-flight limit
 	}
-	if (yielded || g.conflicts >= conflictsBeforeYield) && !g.leavesSaturationToChaining(turn) {
+	sorted := g.sorts() && (g.triedDistribution || g.followsDistribution(turn)) // only the sort knows whether its backlog is blocked
+	if (yielded || g.conflicts >= conflictsBeforeYield) && !sorted {
 		g.reportSaturation(ctx, turn)
-	}
-	if !g.wrote && len(turn.distributed.Keys) >= manyKeys && turn.distributed.HasActiveKeys(g.now) {
-		g.outpacedBy = len(turn.distributed.Leaves) // other workers have the keys, and finding that out has taken many reads
 	}
 	if turn.fullOfRetries && turn.first != nil {
 		g.s.Catalog.ReportThrottling(ctx, g.m, &meta.HotPartition{PK: turn.first.Key().PK})
@@ -259,7 +252,7 @@ func (g *claimGroup) claimWithinRate(ctx context.Context, turn *segmentTurn) err
 
 // claimAllowance makes one attempt, with a new snapshot of the buckets.
 func (g *claimGroup) claimAllowance(ctx context.Context, turn *segmentTurn) error {
-	turn.allowance, turn.ancestors = g.s.Rates.NewAllowance(g.sub), ancestors{}
+	turn.allowance, turn.ancestors = g.s.Rates.NewAllowance(g.sub), cursors.Ancestors{}
 	if !g.sub.RateLimit.IsSet() {
 		return g.claimCursor(ctx, turn)
 	}

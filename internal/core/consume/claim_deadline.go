@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 )
 
@@ -105,9 +106,12 @@ func (g *claimGroup) splitFirstRecord(ctx context.Context, turn *segmentTurn) (e
 	if turn.allowance != nil && g.keepsClaimsInFirstRecord(turn) {
 		return nil
 	}
+	if err := g.spill(ctx, turn); err != nil {
+		return err
+	}
 	clock := g.s.Clock
 	o := cursors.SplitOptions{Deadline: turn.deadline, EmptyUntil: turn.keyEmptyUntil, KeepsActiveKeys: g.s.Cursors.WaitsForActiveKeys(g.sub)}
-	o.Lost, o.KeepsBacklog = g.yieldAfterLostWrites, g.keepsBacklog(turn)
+	o.Lost, o.KeepsBacklog, o.Contested = g.yieldAfterLostWrites, g.keepsBacklog(turn), turn.contested
 	if !turn.scanIncomplete { // otherwise only a split lets the scan get further
 		o.BacklogDeadline = cursors.DeadlineAfter(clock, backlogSplitTime-g.splitTime)
 	}
@@ -118,4 +122,17 @@ func (g *claimGroup) splitFirstRecord(ctx context.Context, turn *segmentTurn) (e
 		turn.progressed, g.worked = true, true
 	}
 	return err
+}
+
+// splitsAfterClaim reports whether the group splits the first record only after it has written a claim. Otherwise all processes
+// that see a large record would attempt the same transaction, and each attempt blocks the claims and acks of the others.
+func (g *claimGroup) splitsAfterClaim(turn *segmentTurn) bool {
+	switch {
+	case turn.scanIncomplete:
+		return false
+	case g.s.Cursors.WaitsForActiveKeys(g.sub):
+		// While the cursor is throttled, no claim is recent. If new messages then had to wait for a split, none would follow.
+		return claimplan.HasActiveConsumers(turn.first, g.now) || claimplan.MaxNewMessages(turn.view, turn.first) > 0
+	}
+	return (g.s.TuneForDynamoDB && !g.sub.TracksKeys() || g.competesForChains()) && claimplan.HasActiveConsumers(turn.first, g.now)
 }

@@ -56,13 +56,13 @@ func (c *claimPass) deliver(ctx context.Context) ([]logview.Delivery, error) {
 func (c *claimPass) planFetches(ctx context.Context) ([]claimFetch, []*logview.Fetch) {
 	claims, n := c.claims, 0
 	for i := range claims {
-		n += len(claims[i].runs)
+		n += len(claims[i].Runs)
 	}
 	all, fetches := make([]claimFetch, n), make([]*logview.Fetch, 0, n)
 	for i := range claims {
-		for j := range claims[i].runs {
+		for j := range claims[i].Runs {
 			f := &all[len(fetches)]
-			f.claim, f.Run = &claims[i], &claims[i].runs[j]
+			f.claim, f.Run = &claims[i], &claims[i].Runs[j]
 			f.ByReference = c.req.largeByReference && f.Run.Loc.Ref.Kind == record.RefPayload &&
 				f.Run.Bytes > max(c.req.limits.BytesLeft, queue.DefaultClaimBytes)
 			fetches = append(fetches, &f.Fetch)
@@ -80,12 +80,12 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 	deliveries := make([]logview.Delivery, 0, len(fetches))
 	for n := range fetches {
 		f := &fetches[n]
-		claim := &f.claim.claim
+		claim := &f.claim.Claim
 		for _, d := range f.Deliveries {
 			d.Segment, d.ClaimedFrom = f.claim.seg.ID, f.claim.seg
 			d.Claim, d.Attempt, d.ClaimExpires = claim.ID, claim.Attempt, claim.Parts[0].Expires
-			d.LastAttempt, d.RunAlone = f.claim.sub.Exhausted(claim.Attempt), f.claim.runsAlone()
-			d.PreviousFailure, d.HasOwnJobID = f.claim.previousFailure(), logview.AssignsJobIDs(f.claim.m.Topic)
+			d.LastAttempt, d.RunAlone = f.claim.sub.Exhausted(claim.Attempt), f.claim.RunsAlone(f.claim.sub)
+			d.PreviousFailure, d.HasOwnJobID = f.claim.PreviousFailure(), logview.AssignsJobIDs(f.claim.m.Topic)
 			if f.claim.sub.KeepFirstDelivery {
 				d.FirstDelivered = claim.FirstDelivered
 			}
@@ -107,19 +107,6 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 		deliveries = sortByMessageGroup(deliveries, c.claims)
 	}
 	return deliveries, nil
-}
-
-// runsAlone reports whether the claim is a last delivery that follows an expired claim. Separate claims do not isolate a message
-// that crashes its worker, because a worker runs several claims at once.
-//
-// The mark is not stored, but follows from the delivery count and the reason of the previous failure. A release that gives the
-// message back must therefore have no reason of its own.
-func (pc *plannedClaim) runsAlone() bool {
-	return pc.sub.Exhausted(pc.claim.Attempt) && !pc.sub.NoIsolation && pc.previousFailure() == cursors.ReasonClaimExpired
-}
-
-func (pc *plannedClaim) previousFailure() string {
-	return cursors.LastFailure(cursors.RetryReason(&pc.revertTo))
 }
 
 // segmentKey is a key within one segment.
@@ -189,17 +176,17 @@ func (c *claimPass) releaseUndelivered(ctx context.Context, fetches []claimFetch
 		f := &fetches[n]
 		pc := f.claim
 		for _, r := range f.Unreadable {
-			retryAt := c.now.Add(min(firstUnreadableDelay<<min(pc.claim.Attempt-1, 10), maxUnreadableDelay))
+			retryAt := c.now.Add(min(firstUnreadableDelay<<min(pc.Claim.Attempt-1, 10), maxUnreadableDelay))
 			pc.undelivered = append(pc.undelivered, record.Retry{
-				OffsetRange: r, Attempts: pc.claim.Attempt, NotBefore: retryAt, Reason: cursors.ReasonUnreadable,
-				FirstDelivered: pc.claim.FirstDelivered,
+				OffsetRange: r, Attempts: pc.Claim.Attempt, NotBefore: retryAt, Reason: cursors.ReasonUnreadable,
+				FirstDelivered: pc.Claim.FirstDelivered,
 			})
 			c.noteDue(retryAt)
 		}
 		switch {
 		case errors.Is(f.Err, detached.ErrPending), queue.Is(f.Err, queue.KindFull):
 			retryAt := c.s.Clock.Millis().Add(copyRetryDelay)
-			for _, retry := range pc.retriesFor(f.Run.OffsetRange) {
+			for _, retry := range pc.RetriesFor(f.Run.OffsetRange) {
 				retry.NotBefore = retryAt
 				pc.undelivered = append(pc.undelivered, retry)
 			}
@@ -210,7 +197,7 @@ func (c *claimPass) releaseUndelivered(ctx context.Context, fetches []claimFetch
 			f.withheld = append(f.withheld, f.Omitted)
 		}
 		for _, r := range f.withheld {
-			pc.undelivered = append(pc.undelivered, pc.retriesFor(r)...)
+			pc.undelivered = append(pc.undelivered, pc.RetriesFor(r)...)
 		}
 	}
 	if !slices.ContainsFunc(c.claims, func(pc plannedClaim) bool { return len(pc.undelivered) > 0 }) {

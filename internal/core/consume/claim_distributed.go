@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -22,13 +23,8 @@ const (
 
 // followsDistribution reports whether the group claims with claimDistributed.
 func (g *claimGroup) followsDistribution(turn *segmentTurn) bool {
-	state := g.distributionState(turn)
-	return state == record.DistributionBegun && g.respectsLease() && !turn.scansDespiteLease ||
-		state == record.DistributionWritten && g.supportsDistribution()
+	return (cursors.DistributionOf(turn.first, g.now) == record.DistributionBegun || isSorted(turn.first, g.now)) && g.supportsDistribution()
 }
-
-// respectsLease reports whether the group leaves the first record to a process that distributes, or moves a backlog to chains.
-func (g *claimGroup) respectsLease() bool { return g.supportsDistribution() || g.chainsBacklogs() }
 
 // seeksQuietKeys reports whether a fair claim visits the first record after all. New messages must not wait behind a deferred flood that has
 // been distributed, so about ten claims a second do. With ordering, a flood is in a chain instead.
@@ -38,11 +34,11 @@ func (g *claimGroup) seeksQuietKeys(turn *segmentTurn) bool {
 	if !cursors.FairWithoutChains(g.sub) || cur.Leaves.Distribution.State != record.DistributionWritten || g.now.Sub(cur.LastClaim) < interval {
 		return false
 	}
-	unseen := maxNewMessages(turn.view, cur)
+	unseen := claimplan.MaxNewMessages(turn.view, cur)
 	return unseen > 0 && (unseen < g.minBacklog() || slices.ContainsFunc(cur.Retries, cursors.IsDeferred))
 }
 
-// claimDistributed claims from the leaves. It returns errDistribute if they are running out. Unless it returns done, the first record may
+// claimDistributed claims from the leaves. It returns claimplan.ErrDistribute if they are running out. Unless it returns done, the first record may
 // have messages that are too few to distribute.
 func (g *claimGroup) claimDistributed(ctx context.Context, turn *segmentTurn) (done bool, err error) {
 	wanted := g.MessagesLeft
@@ -60,24 +56,33 @@ func (g *claimGroup) claimDistributed(ctx context.Context, turn *segmentTurn) (d
 		if err != nil {
 			return true, err
 		}
+	} else {
+		turn.checksSupply = true
+		if g.needsRefill(ctx, turn, nil) {
+			return true, claimplan.ErrDistribute
+		}
 	}
 	if g.MessagesLeft < wanted {
 		return true, g.s.flushLeafClaims(ctx, turn)
 	}
-	state := g.distributionState(turn)
-	g.distributionPending = state == record.DistributionBegun && (!g.sub.TracksKeys() || g.awaitsChaining(turn)) ||
-		state == record.DistributionWritten && g.isDistributable(ctx, turn.view, turn.first)
-	if g.distributionPending && g.sub.OrderedByKey() && maxNewMessages(turn.view, turn.first) > 0 {
+	begun := cursors.DistributionOf(turn.first, g.now) == record.DistributionBegun
+	if !begun && (!isSorted(turn.first, g.now) || !g.isDistributable(ctx, turn.view, turn.first)) {
+		return false, nil
+	}
+	// Messages that wait for their keys may do so for long. A worker polls again anyway, and would never pause if it were told of them.
+	unseen := claimplan.MaxNewMessages(turn.view, turn.first)
+	g.distributionPending = !g.sub.TracksKeys() || unseen > g.claimSize() || g.firstRequest.freeSlots == nil
+	if g.sub.TracksKeys() && unseen > 0 {
 		g.unreached = turn.seg.ID
 	}
-	return g.distributionPending || state == record.DistributionBegun, nil
+	return true, nil
 }
 
 // claimFromAckedLeaf claims from a leaf that holds messages which the request acknowledges, so that one update does both. A leaf's last
 // messages are left to a claim that comes through the index, because that one renews its entry.
 func (g *claimGroup) claimFromAckedLeaf(ctx context.Context, turn *segmentTurn) error {
 	const maxLookups = 3
-	if len(g.acks) == 0 || !cursors.MayHaveShards(g.sub, turn.first.Leaves) {
+	if len(g.acks) == 0 || !turn.first.Leaves.Sharded() {
 		return nil
 	}
 	search := cursors.LeafSearch{Map: g.m, Subscription: g.sub, Segment: turn.seg}
@@ -101,7 +106,7 @@ func (g *claimGroup) needsRefill(ctx context.Context, turn *segmentTurn, due []*
 	if !turn.checksSupply {
 		return false
 	}
-	d, needed := turn.first.Leaves.Distribution, minSupply
+	d := turn.first.Leaves.Distribution
 	turn.checksSupply, turn.supply = false, 0
 	for _, leaf := range due {
 		if leaf.chain() == "" && leaf.first.At <= d.At { // if later redeliveries counted, they could starve new messages
@@ -109,19 +114,19 @@ func (g *claimGroup) needsRefill(ctx context.Context, turn *segmentTurn, due []*
 		}
 	}
 	pause := minRefillPause + time.Duration(turn.supply)*refillPausePerLeaf
-	if next := turn.first.Next; g.sub.OrderedByKey() && len(turn.view.CachedKeys(nil, record.OffsetRange{Lo: next - 1, Hi: next})) == 0 {
-		needed, pause = needed/2, 2*pause // the process of the last distribution goes first, because it knows the keys
+	if g.sub.TracksKeys() { // the places that acks have freed stay empty until the next sort
+		pause /= 2
 	}
-	return d.State == record.DistributionWritten && turn.supply < needed && g.now.Sub(d.At) >= pause &&
+	return isSorted(turn.first, g.now) && turn.supply < minSupply && g.now.Sub(d.At) >= pause &&
 		g.mayDistribute() && g.isDistributable(ctx, turn.view, turn.first)
 }
 
-// sparesFirstRecord reports whether an ordered claim leaves no share to the first record after a distribution has lapsed. A scan there reads all
+// sparesFirstRecord reports whether a claim leaves no share to the first record after a distribution has lapsed. A scan there reads all
 // shards, which would slow down a store that is slow already. Some claims still share, so that redeliveries starve no new message.
 func (g *claimGroup) sparesFirstRecord(turn *segmentTurn) bool {
 	const oneIn = 8
 	l := turn.first.Leaves
-	return cursors.HasDistributedKeys(g.sub, l) && l.Distribution.State != record.DistributionAbandoned && g.s.random(oneIn) > 0
+	return g.sub.TracksKeys() && l.Sharded() && l.Distribution.State != record.DistributionAbandoned && g.s.random(oneIn) > 0
 }
 
 // leavesRenewalToOthers reports whether a claim that has found a distributed leaf exhausted leaves its index entry alone. The claim that took
@@ -173,8 +178,8 @@ func (p *plan) countDistributed() (n int) {
 	for _, member := range p.members {
 		for i := range member.claims {
 			pc := &member.claims[i]
-			for j := range pc.runs {
-				for _, retry := range pc.retriesFor(pc.runs[j].OffsetRange) {
+			for j := range pc.Runs {
+				for _, retry := range pc.RetriesFor(pc.Runs[j].OffsetRange) {
 					if p.cur.Leaves.Distribution.Marks(retry) {
 						n += retry.Len()
 					}

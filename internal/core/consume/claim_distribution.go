@@ -3,10 +3,10 @@ package consume
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
@@ -46,30 +46,13 @@ const (
 	minClaimSize, maxClaimSize = 2, 64
 	// maxDistributedRanges bounds the size of the leaves if the messages are scattered. The first record gets as many skipped ranges.
 	maxDistributedRanges = 24 * cursors.DistributedLeaves
-	// maxDistributedRefs limits a distribution of single sends to about 30 queries of pages.
-	maxDistributedRefs = 3 * cursors.MaxScanRefs
 	// distributionAttempts allows for the claims and acks that were under way when the distribution began.
 	distributionAttempts = 6
 	// distributionScanTime keeps the other claims from waiting long for a selection.
 	distributionScanTime = 500 * time.Millisecond
+	// triggerScanTime replaces it for a trigger. Whatever its scan does not reach costs each chain another write.
+	triggerScanTime = cursors.DistributionLease / 2
 )
-
-// These limits apply with ordering, where every claim from the first record reads the distributed leaves and their keys.
-const (
-	// maxOrderedMessages limits one distribution, and maxOrderedLeaves the unfinished leaves of all.
-	maxOrderedMessages = 2048
-	maxOrderedLeaves   = 12 * cursors.DistributedLeaves
-	// maxDistributionSkips limits the blocked messages that a distribution passes, because they stay in the first record. It leaves
-	// room for the messages of stuck keys, but stays below cursors.MaxWaiting, which would move healthy keys to chains.
-	maxDistributionSkips = 860
-	// With manyKeys in those leaves, even a small distribution is cheaper than such claims.
-	manyKeys = 64
-	// So it is with crowdedKeys in flight in the first record or about to be. Their acks would soon throttle it, and their jobs then seem slow.
-	crowdedKeys = 256
-)
-
-// errDistribute interrupts a claim for a distribution.
-var errDistribute = errors.New("the backlog has to be distributed")
 
 // distributionState is the part of a segmentTurn that concerns distributions.
 type distributionState struct {
@@ -81,26 +64,14 @@ type distributionState struct {
 	// when it counts them.
 	supply       int
 	checksSupply bool
-	// stalled is set if blocked messages or conflicts have led to a turn at moving the backlog to chains.
-	stalled bool
-	// scansDespiteLease is set once the turn has moved a backlog to chains. Its scan then looks for other keys behind that backlog.
-	scansDespiteLease bool
-	// distributed is filled by the first plan or distribution that needs it.
-	distributed distributedKeys
-}
-
-// distributedKeys caches the keys of a cursor's distributed leaves.
-type distributedKeys struct {
-	cursors.DistributedKeys
-	// readAfter is the value of the first record after which they were read.
-	readAfter record.Leaves
+	// shared is filled by the first plan or sort that needs it.
+	shared claimplan.SharedCache
 }
 
 // supportsDistribution excludes the claims that would gain nothing: a rate limit has a record of its own for which they compete, and
-// a trigger claims from one process. Limits by key without ordering need chains.
+// a trigger claims from one process.
 func (g *claimGroup) supportsDistribution() bool {
-	return g.s.TuneForDynamoDB && !g.sub.HasRateLimit() && !g.sub.Policy().Dispatched && g.firstRequest.selector == nil &&
-		(g.sub.OrderedByKey() || !g.sub.TracksKeys())
+	return g.sorts() || g.s.TuneForDynamoDB && !g.sub.TracksKeys() && !g.sub.HasRateLimit() && !g.sub.Policy().Dispatched && g.firstRequest.selector == nil
 }
 
 // mayDistribute allows one attempt for each group, and none once it has messages, because their visibility timeout is running.
@@ -130,7 +101,13 @@ func (s *Service) hasOnlySmallClaims(cur *record.Cursor) bool {
 
 // isDistributable reports whether a record, which may be nil, has enough messages for a distribution, and nothing else prevents one.
 func (g *claimGroup) isDistributable(ctx context.Context, v *logview.View, cur *record.Cursor) bool {
-	if cur == nil || !g.supportsDistribution() || g.claimSize() > maxClaimSize || g.sub.MaxInFlight < 2*g.minBacklog() {
+	if cur == nil || !g.supportsDistribution() {
+		return false
+	}
+	if g.sorts() && isSorted(cur, g.now) { // no other claim scans the record
+		return g.hasSlowJobs() && v.LoadHead(ctx) == nil && (v.CountFrom(cur.Next) > 0 || len(cur.Retries) > 0 || len(cur.Claims) > 0)
+	}
+	if g.claimSize() > maxClaimSize || g.sub.MaxInFlight < 2*g.minBacklog() {
 		return false
 	}
 	backlog := 0
@@ -140,31 +117,45 @@ func (g *claimGroup) isDistributable(ctx context.Context, v *logview.View, cur *
 		}
 	}
 	if cur.Leaf != "" { // a flood that fairness has deferred
-		return !g.sub.OrderedByKey() && backlog >= g.minBacklog()
+		return !g.sub.TracksKeys() && backlog >= g.minBacklog()
 	}
-	return cursors.DistributionOf(cur, g.now) != record.DistributionAbandoned && v.LoadHead(ctx) == nil &&
+	return (g.sorts() || cursors.DistributionOf(cur, g.now) != record.DistributionAbandoned) && v.LoadHead(ctx) == nil &&
 		backlog+v.CountFrom(cur.Next) >= g.minBacklog()
+}
+
+// isSorted reports whether a recent distribution has left the first record to further ones.
+func isSorted(first *record.Cursor, now queue.Millis) bool {
+	state := cursors.DistributionOf(first, now)
+	return state == record.DistributionWritten || state == record.DistributionSorting
 }
 
 // distribute makes a distribution, unless another process does. It updates turn.first in either case.
 func (g *claimGroup) distribute(ctx context.Context, turn *segmentTurn) error {
 	g.triedDistribution, g.conflicts, g.wastedUnits = true, 0, 0
-	defer func() { g.now, turn.deadline = max(g.now, g.s.Clock.Millis()), turn.deadline.AtLeast(minTurnTime) }()
-	g.reportSaturation(ctx, turn)
+	defer func() { g.now, turn.deadline = max(g.now, g.s.Clock.Millis()), turn.deadline.AtLeast(g.turnTime()) }()
+	if !g.sorts() {
+		g.reportSaturation(ctx, turn)
+	}
 	previous := cursors.DistributionOf(turn.first, g.now)
 	turn.claimsPerLeaf = minClaimsPerLeaf
 	if previous == record.DistributionWritten && g.now.Sub(turn.first.Leaves.Distribution.At) < quickRefill {
 		turn.claimsPerLeaf = claimsPerLeaf
 	}
 	before := turn.first
-	if elected, err := g.beginDistribution(ctx, turn, record.DistributionWritten); !elected {
+	if elected, err := g.beginDistribution(ctx, turn); !elected {
 		return err
 	}
 	defer g.sweepLeaves(ctx, turn, before)
 	lease := turn.first.Leaves.Distribution
 	var err error
 	for range distributionAttempts {
-		err = g.attemptDistribution(ctx, turn)
+		turn.deadline = cursors.DeadlineAfter(g.s.Clock, distributionScanTime)
+		turn.view.Reset()
+		if g.sorts() {
+			err = g.attemptSort(ctx, turn, previous)
+		} else {
+			err = g.attemptDistribution(ctx, turn)
+		}
 		if _, conflict := meta.AsConditionFailed(err); !conflict {
 			break
 		}
@@ -172,33 +163,30 @@ func (g *claimGroup) distribute(ctx context.Context, turn *segmentTurn) error {
 			break
 		}
 	}
+	if _, conflict := meta.AsConditionFailed(err); !conflict || turn.first.Leaves.Distribution == lease {
+		g.fail(err) // the claim continues, and reports this only if it finds nothing
+	}
 	if turn.first.Leaves.Distribution != lease {
 		return nil
 	}
-	if errors.Is(err, errStalled) {
-		turn.stalled = true
-		return g.chainWithLease(ctx, turn, turn.first)
-	}
-	// If a refill fails, claims stay away from the first record while the earlier leaves may be what blocks its messages, or while their
-	// scans would add to an overload.
-	state, throttled := record.DistributionAbandoned, queue.Is(err, queue.KindThrottled)
-	if previous == record.DistributionWritten && (turn.supply >= minDistributedLeaves || turn.distributed.HasActiveKeys(g.now) || throttled) {
+	// If a refill fails, claims stay away from the first record while they have leaves, or while their scans would add to an overload.
+	state := record.DistributionAbandoned
+	if previous == record.DistributionWritten && (turn.supply >= minDistributedLeaves || queue.Is(err, queue.KindThrottled)) {
 		state = previous
 	}
-	g.fail(err) // the claim continues, and reports this only if it finds nothing
 	turn.first, _, err = g.s.Cursors.SetDistribution(ctx, turn.first, state)
 	return err
 }
 
-// beginDistribution takes the lease, unless another distribution has begun since the pass did. It may follow a recent one only if that is in
-// the given state.
-func (g *claimGroup) beginDistribution(ctx context.Context, turn *segmentTurn, after record.DistributionState) (elected bool, err error) {
+// beginDistribution takes the lease, unless another distribution has begun since the pass did, or has just been abandoned.
+func (g *claimGroup) beginDistribution(ctx context.Context, turn *segmentTurn) (elected bool, err error) {
 	seen := turn.first.Leaves.Distribution
 	if err := g.rereadFirstRecord(ctx, turn); err != nil { // many claims get here together, and a read is cheaper than a failed write
 		return false, err
 	}
 	state := cursors.DistributionOf(turn.first, g.s.Clock.Millis())
-	if turn.first.Leaves.Distribution != seen || state != 0 && (state != after || seen.At > g.now) {
+	mayFollow := state == record.DistributionWritten || g.sorts() && state != record.DistributionBegun
+	if turn.first.Leaves.Distribution != seen || state != 0 && (!mayFollow || seen.At > g.now) {
 		return false, nil
 	}
 	turn.first, elected, err = g.s.Cursors.SetDistribution(ctx, turn.first, record.DistributionBegun)
@@ -213,25 +201,15 @@ func (g *claimGroup) rereadFirstRecord(ctx context.Context, turn *segmentTurn) e
 
 // attemptDistribution plans and writes a distribution. Without an error, it writes none only if there are too few messages.
 func (g *claimGroup) attemptDistribution(ctx context.Context, turn *segmentTurn) (err error) {
-	turn.deadline = cursors.DeadlineAfter(g.s.Clock, distributionScanTime)
-	turn.view.Reset()
-	if g.sub.OrderedByKey() {
-		if err := g.maintainFirstRecord(ctx, turn); err != nil || len(turn.distributed.Leaves) >= maxOrderedLeaves {
-			return err
-		}
-	}
-	source, horizon := turn.attemptOnFirstRecord(), turn.horizon
-	source.horizon = &horizon    // the claim that follows has its own lookahead
-	source.inFlightElsewhere = 0 // the in-flight limit applies when the messages are claimed
-	source.mayChain = g.mayChain()
+	source := turn.attemptForDistribution()
 	if turn.contended != nil {
 		source.cur, err = g.s.Cursors.Read(ctx, turn.contended.Key())
 		if source.cur == nil {
 			return err
 		}
 	}
-	plan, err := g.planDistribution(ctx, source, turn.claimsPerLeaf)
-	if err != nil || len(plan.Messages) == 0 {
+	plan, ok, err := g.planDistribution(ctx, source, g.distributionLimit(turn), g.minBacklog()/2)
+	if !ok {
 		return err
 	}
 	plan.First = turn.first
@@ -241,66 +219,49 @@ func (g *claimGroup) attemptDistribution(ctx context.Context, turn *segmentTurn)
 	}
 	turn.first = first
 	turn.expired = appendExpired(turn.expired, g.sub, turn.view, plan.Update.Done)
-	g.s.Cursors.ChainStragglers(ctx, g.sub, turn.distributed.DistributedKeys, min(len(turn.distributed.Leaves)-maxOrderedLeaves/2, cursors.DistributedLeaves))
 	return nil
 }
 
-// maintainFirstRecord does the work of the ordered claims that now bypass the first record. Without ordering, its entries move to leaves.
-func (g *claimGroup) maintainFirstRecord(ctx context.Context, turn *segmentTurn) error {
-	first, err := g.deadLetterExhausted(ctx, turn.attemptOnFirstRecord(), turn.first)
-	g.fail(err)
-	turn.first = cmp.Or(first, turn.first)
-	if err := g.splitFirstRecord(ctx, turn); err != nil && !errors.Is(err, errYielded) {
-		return err
-	}
-	return turn.distributed.read(ctx, g.s, g.sub, turn.view, turn.first)
+func (turn *segmentTurn) attemptForDistribution() *recordAttempt {
+	a := turn.attemptOnFirstRecord()
+	a.Horizon = new(turn.horizon) // the claim that follows has its own lookahead
+	a.inFlightElsewhere = 0       // the in-flight limit applies when the messages are claimed
+	return a
 }
 
-// planDistribution selects the messages that a large claim would take from a record. The result has none if they are too few.
-func (g *claimGroup) planDistribution(ctx context.Context, source *recordAttempt, perLeaf int) (none cursors.DistributionPlan, _ error) {
+// distributionLimit returns how many messages a distribution may move. With more of MaxInFlight, every claim would have to count those in flight.
+func (g *claimGroup) distributionLimit(turn *segmentTurn) int {
+	return min(cursors.DistributedLeaves*min(turn.claimsPerLeaf*g.claimSize(), record.ShardStripe), max(g.sub.MaxInFlight/4, 1))
+}
+
+// planDistribution selects the messages that a claim of limit messages would take from a record. ok is false if they are fewer than least.
+func (g *claimGroup) planDistribution(ctx context.Context, source *recordAttempt, limit, least int) (d cursors.DistributionPlan, ok bool, _ error) {
 	pass := g.s.newClaimPass(&claimRequest{}, g.m, g.sub, nil)
 	pass.distributes = true
-	least, limit := g.minBacklog()/2, cursors.DistributedLeaves*min(perLeaf*g.claimSize(), record.ShardStripe)
-	limit = min(limit, g.sub.MaxInFlight/4) // otherwise every claim would have to count the messages in flight
-	if g.sub.OrderedByKey() {
-		limit = min(limit, maxOrderedMessages)
-	}
-	if len(source.distributed.Keys) >= manyKeys {
-		least = minDistributedLeaves
+	scanTime := distributionScanTime
+	if g.sub.Policy().Dispatched {
+		scanTime = triggerScanTime
 	}
 	for limit >= least {
-		source.deadline = cursors.DeadlineAfter(g.s.Clock, distributionScanTime)
-		p, err := pass.plan(ctx, source, source.cur, cursors.Budget{MessagesLeft: limit})
+		source.Deadline = cursors.DeadlineAfter(g.s.Clock, scanTime)
+		pass.MessagesLeft = limit
+		p, err := pass.plan(ctx, source, source.cur, limit)
 		if err != nil {
-			return none, err
+			return d, false, err
 		}
-		d, selected := p.asDistribution(), limit-p.MessagesLeft
-		if g.sub.OrderedByKey() && selected < least && selected+countKeysInFlight(source) >= crowdedKeys {
-			least = minDistributedLeaves
-		}
+		d = p.asDistribution()
+		selected := limit - p.MessagesLeft
 		if selected < least || len(p.view.AgedIn(p.update.Done)) > 0 {
 			break // only an ordinary claim counts aged messages
 		}
-		if max(len(d.Messages), len(d.Update.AddRetries)) <= maxDistributedRanges {
+		if len(d.Messages) <= maxDistributedRanges && (g.sorts() || len(d.Update.AddRetries) <= maxDistributedRanges) {
 			evenShare := (selected + cursors.DistributedLeaves - 1) / cursors.DistributedLeaves
-			d.PerLeaf = max(evenShare, g.claimSize(), min(minClaimsPerLeaf*g.claimSize(), selected/minDistributedLeaves))
-			return d, nil
+			d.PerLeaf = max(evenShare, min(g.claimSize(), maxClaimSize), min(minClaimsPerLeaf*g.claimSize(), selected/minDistributedLeaves))
+			return d, true, nil
 		}
 		limit = selected / 2
 	}
-	return none, nil
-}
-
-// countKeysInFlight counts the keys of a record's claims, which a scan has cached.
-func countKeysInFlight(a *recordAttempt) int {
-	var keys []logview.KeyHash
-	for id := range a.cur.Claims {
-		for _, r := range cursors.HeldBy(a.cur, id) {
-			keys = a.view.CachedKeys(keys, r)
-		}
-	}
-	slices.Sort(keys)
-	return len(slices.Compact(keys))
+	return d, false, nil
 }
 
 // asDistribution replaces the plan's claims by the retries that they would become if they were undone.
@@ -308,20 +269,8 @@ func (p *plan) asDistribution() cursors.DistributionPlan {
 	d := cursors.DistributionPlan{Source: p.cur, Update: p.update}
 	for i := range p.claims {
 		pc := &p.claims[i]
-		d.Update.Add = slices.DeleteFunc(d.Update.Add, func(c record.Claim) bool { return c.ID == pc.claim.ID })
-		d.Messages = append(d.Messages, pc.previousState()...)
+		d.Update.Add = slices.DeleteFunc(d.Update.Add, func(c record.Claim) bool { return c.ID == pc.Claim.ID })
+		d.Messages = append(d.Messages, pc.PreviousState()...)
 	}
 	return d
-}
-
-// read fills the cache for a state of the first record, unless it already has that state's keys.
-func (d *distributedKeys) read(ctx context.Context, s *Service, sub *record.Subscription, v *logview.View, first *record.Cursor) error {
-	if d.readAfter == first.Leaves {
-		return nil
-	}
-	keys, err := s.Cursors.ReadDistributedKeys(ctx, sub, v, first)
-	if err == nil {
-		*d = distributedKeys{keys, first.Leaves}
-	}
-	return err
 }

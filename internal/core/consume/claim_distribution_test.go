@@ -140,9 +140,9 @@ func TestContentionDistributesOnlyWhereItHelps(t *testing.T) {
 		"a short backlog":       {nil, eachKey(71, "-#"), 0},
 		"just long enough":      {nil, eachKey(72, "-#"), record.DistributionWritten},
 		"a low in-flight limit": {func(s *record.Subscription) { s.MaxInFlight = 100 }, eachKey(500, "-#"), 0},
-		"a limit per key":       {func(s *record.Subscription) { s.MaxInFlightPerKey = 2 }, eachKey(500, "#key"), record.DistributionBegun}, // it moves to chains
-		"a limit for few keys":  {func(s *record.Subscription) { s.MaxInFlightPerKey = 2 }, strings.Repeat(eachKey(5, "#key"), 50), record.DistributionAbandoned},
-		"few keys":              {orderByKey, strings.Repeat(eachKey(10, "#key"), 50), record.DistributionAbandoned},
+		"a limit per key":       {func(s *record.Subscription) { s.MaxInFlightPerKey = 2 }, eachKey(500, "#key"), record.DistributionWritten},
+		"a limit for few keys":  {func(s *record.Subscription) { s.MaxInFlightPerKey = 2 }, strings.Repeat(eachKey(5, "#key"), 50), record.DistributionUnsharded},
+		"few keys":              {orderByKey, strings.Repeat(eachKey(10, "#key"), 50), record.DistributionUnsharded},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -157,9 +157,9 @@ func TestContentionDistributesOnlyWhereItHelps(t *testing.T) {
 	}
 }
 
-func TestFewFreeKeysAreDistributedIfManyAreInFlight(t *testing.T) {
-	const freeKeys = 20
-	for inFlight, want := range map[int]record.DistributionState{200: record.DistributionAbandoned, 250: record.DistributionWritten} {
+func TestSortsContinueIfTheyAdmitManyKeys(t *testing.T) {
+	const inFlight = 250
+	for freeKeys, want := range map[int]record.DistributionState{20: record.DistributionUnsharded, 100: record.DistributionWritten} {
 		faketime.Test(t, func(t *testing.T) {
 			b := newContendedBacklog(t, nil, orderByKey, strings.Repeat(eachKey(inFlight+freeKeys, "#key"), 3))
 			for range inFlight / 50 {
@@ -167,7 +167,7 @@ func TestFewFreeKeysAreDistributedIfManyAreInFlight(t *testing.T) {
 			}
 			b.Must(b.contend())
 			if got := b.state(); got != want {
-				t.Errorf("with %d keys in flight, the state of the distribution is %d, want %d", inFlight, got, want)
+				t.Errorf("with %d free keys, the state of the distribution is %d, want %d", freeKeys, got, want)
 			}
 			wantCount(t, "the free keys", slices.Concat(b.held, b.claimAll(1)), freeKeys)
 			b.WantValidCursors(b.m)
@@ -289,13 +289,13 @@ func TestDistributedKeyBlocksItsLaterMessages(t *testing.T) {
 }
 
 func TestOnlyTheFirstMessageOfAKeyIsDistributed(t *testing.T) {
-	withDistribution(t, orderByKey, eachKey(150, "#key1 #key2"), func(t *testing.T, b *contendedBacklog) {
+	withDistribution(t, orderByKey, eachKey(75, "#akey1 #bkey1 #ckey1 #dkey1 #akey2")+eachKey(75, "#bkey2 #ckey2 #dkey2"), func(t *testing.T, b *contendedBacklog) {
 		for _, suffix := range []string{"1", "2"} {
 			got := slices.Concat(b.held, b.claimAll(2))
 			wantCount(t, "messages number "+suffix, slices.DeleteFunc(slices.Clone(got), func(m consumetest.Received) bool {
 				return !strings.HasSuffix(m.Body, suffix)
-			}), 150)
-			wantCount(t, "all messages", got, 150)
+			}), 300)
+			wantCount(t, "all messages", got, 300)
 			b.Ack("a", got)
 			b.held = nil
 		}

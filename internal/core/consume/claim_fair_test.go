@@ -70,21 +70,18 @@ func TestQuietKeyDoesNotWait(t *testing.T) {
 
 // The largest key has just over a twentieth of the window, and all others have less.
 func TestKeysWithAnEvenLoadAreNotDeferred(t *testing.T) {
+	similar := eachKey(20, "#key")
 	for name, c := range map[string]struct {
-		others   string
-		deferred bool
+		keys string
+		want []queue.Offset
 	}{
-		"twenty similar keys":    {strings.Repeat(eachKey(20, "#key"), 48), false},
-		"one key above the rest": {strings.Repeat(eachKey(38, "#key"), 25), true},
+		"twenty similar keys":        {strings.Repeat("largest "+similar, 40) + strings.Repeat("largest largest "+similar, 8), consumetest.Span(0, 10)},
+		"one key far above the rest": {strings.Repeat("largest ", 55) + strings.Repeat(eachKey(38, "#key"), 25), consumetest.Span(55, 65)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, m := consumetest.NewWithConfig(t, record.SubscriptionConfig{Fair: true})
-			f.Flood(m, "largest", 55)
-			f.Send(m, c.others)
-			got := f.Claim("a", 10)
-			if deferred := !slices.Equal(consumetest.Offsets(got), consumetest.Span(0, 10)); deferred != c.deferred {
-				t.Errorf("claimed the offsets %v, want deferred %t", consumetest.Offsets(got), c.deferred)
-			}
+			f.AddKeys(m.Open[0], false, c.keys)
+			consumetest.WantOffsets(t, "the first claim", f.Claim("a", 10), c.want...)
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -45,8 +46,8 @@ type claimGroup struct {
 	conflicts int
 	// wastedUnits estimates the DynamoDB write units of those updates.
 	wastedUnits int
-	// triedDistribution is set once the group has attempted a distribution, and triedChaining once it has tried to move a backlog to chains.
-	triedDistribution, triedChaining bool
+	// triedDistribution is set once the group has attempted a distribution.
+	triedDistribution bool
 	// ackedDue is the latest time at which a message in a chain would have been redelivered without the group's ack.
 	ackedDue queue.Millis
 	// contested are the records of the last write that returned errTokensTaken.
@@ -70,7 +71,7 @@ func newClaimGroup(waiters []*claimWaiter, acks []*piggybackedAcks) claimGroup {
 		}
 		g.now, g.Skipped = max(g.now, w.pass.now), min(g.Skipped, w.pass.Skipped)
 		g.MessagesLeft += w.pass.MessagesLeft
-		g.newMessagesFirst = g.newMessagesFirst && w.pass.req.selector.excludesFailed()
+		g.newMessagesFirst = g.newMessagesFirst && w.pass.req.selector.ExcludesFailed()
 	}
 	orderByCallGroup(g.members)
 	return g
@@ -105,7 +106,10 @@ func (g *claimGroup) fifo() bool { return g.firstRequest.isFIFO(g.sub) }
 // If it planned once and divided the messages afterwards, limits per response, poison messages and ordered keys would each need
 // special rules, and messages that fit no response would have to be released.
 func (g *claimGroup) plan(ctx context.Context, a *recordAttempt, cur *record.Cursor) (*plan, error) {
-	merged := newPlan(g.s, g.m, g.sub, a, cur, g.Budget)
+	merged := &plan{
+		Budget: g.Budget, s: g.s, sub: g.sub, seg: a.Segment, view: a.View, cur: cur, attempt: a,
+		update: record.ClaimUpdate{Subscription: g.sub.ID, Segment: a.Segment.ID, Wake: g.sub.WakeScope(g.m.Topic)},
+	}
 	// cur becomes the record as it will be after everything planned so far. Applying an update copies the record, so the
 	// latest one stays unapplied until another member needs the result.
 	var unapplied *record.ClaimUpdate
@@ -128,9 +132,9 @@ func (g *claimGroup) plan(ctx context.Context, a *recordAttempt, cur *record.Cur
 			cur, unapplied = next, nil
 		}
 		member.now = g.now // the members plan one update, so they must agree on which claims have expired
-		p, err := member.planAsMember(ctx, a, cur, merged.MessagesLeft)
+		p, err := member.plan(ctx, a, cur, merged.MessagesLeft)
 		if err != nil {
-			if !merged.hasChanges() || errors.Is(err, errStalled) {
+			if !merged.hasChanges() || errors.Is(err, claimplan.ErrDistribute) {
 				return nil, err
 			}
 			g.fail(err)
@@ -160,18 +164,6 @@ func (g *claimGroup) plan(ctx context.Context, a *recordAttempt, cur *record.Cur
 	return merged, nil
 }
 
-// planAsMember plans at most limit messages from a record that has not been written yet.
-func (c *claimPass) planAsMember(ctx context.Context, a *recordAttempt, cur *record.Cursor, limit int) (*plan, error) {
-	limited := c.Budget
-	limited.MessagesLeft = min(c.MessagesLeft, limit)
-	p, err := c.plan(ctx, a, cur, limited)
-	if err != nil {
-		return nil, err
-	}
-	p.MessagesLeft += c.MessagesLeft - limited.MessagesLeft
-	return p, nil
-}
-
 // shareClaim adds the single message of a member's plan to an earlier member's claim that differs only in its messages,
 // so that the cursor needs one entry for both. Sharing does not hinder the isolation of poison messages: expired claims
 // are redelivered in smaller and smaller runs to find the message that fails, and a single message is as small as a run
@@ -184,23 +176,23 @@ func (p *plan) shareClaim(member *plan) {
 		return
 	}
 	own := &member.claims[0]
-	if len(own.claim.Parts) != 1 || own.claim.Parts[0].Len() != 1 {
+	if len(own.Claim.Parts) != 1 || own.Claim.Parts[0].Len() != 1 {
 		return
 	}
 	if req.stayVisible {
 		return // the earlier claim expired at once, and may have been taken over already
 	}
 	i := slices.IndexFunc(p.claims, func(other plannedClaim) bool {
-		return other.shareable && other.groupTag == req.group.Tag && other.revertTo == own.revertTo &&
-			other.claim.Attempt == own.claim.Attempt && other.claim.Parts[0].Expires == own.claim.Parts[0].Expires
+		return other.shareable && other.groupTag == req.group.Tag && other.RevertTo == own.RevertTo &&
+			other.Claim.Attempt == own.Claim.Attempt && other.Claim.Parts[0].Expires == own.Claim.Parts[0].Expires
 	})
 	own.shareable = true
 	own.consumer, own.groupTag = req.consumer, req.group.Tag
 	if i < 0 {
 		return
 	}
-	earlier := p.claims[i].claim
-	shared := earlier.With(own.claim.Parts[0])
+	earlier := p.claims[i].Claim
+	shared := earlier.With(own.Claim.Parts[0])
 	if first := p.claims[i].consumer; first != own.consumer && first != (record.ConsumerHash{}) {
 		// An ID can name only one consumer, and separate claims would take more writes, so this claim names none.
 		clear(shared.ID[:len(first)])
@@ -210,16 +202,16 @@ func (p *plan) shareClaim(member *plan) {
 	if shared.ID != earlier.ID {
 		p.renameClaim(earlier.ID, shared.ID)
 	}
-	added := slices.IndexFunc(member.update.Add, func(c record.Claim) bool { return c.ID == own.claim.ID })
+	added := slices.IndexFunc(member.update.Add, func(c record.Claim) bool { return c.ID == own.Claim.ID })
 	member.update.Add[added], member.update.Drop = shared, append(member.update.Drop, earlier)
-	p.claims[i].claim, own.claim.ID = shared, shared.ID
+	p.claims[i].Claim, own.Claim.ID = shared, shared.ID
 }
 
 // renameClaim changes the ID under which the members that are already merged will deliver a claim.
 func (p *plan) renameClaim(from, to queue.ClaimID) {
 	for _, member := range p.members {
 		for i := range member.claims {
-			if claim := &member.claims[i].claim; claim.ID == from {
+			if claim := &member.claims[i].Claim; claim.ID == from {
 				claim.ID = to
 			}
 		}
@@ -231,7 +223,7 @@ func (p *plan) addMember(member *plan) {
 	p.update.Append(&member.update)
 	p.members = append(p.members, member)
 	for _, pc := range member.claims {
-		if !slices.ContainsFunc(p.claims, func(other plannedClaim) bool { return other.claim.ID == pc.claim.ID }) {
+		if !slices.ContainsFunc(p.claims, func(other plannedClaim) bool { return other.Claim.ID == pc.Claim.ID }) {
 			p.claims = append(p.claims, pc)
 		}
 	}
@@ -241,7 +233,7 @@ func (p *plan) addMember(member *plan) {
 func (g *claimGroup) accept(p *plan, written *record.Cursor) {
 	r := &p.attempt.result
 	g.wrote, g.worked, r.wrote, r.progressed = true, true, true, true
-	r.outgrown, p.cur = g.s.Cursors.Outgrew(p.cur, written), written
+	r.outgrown, p.cur = g.s.Cursors.Outgrew(g.sub, p.cur, written), written
 	r.countedClaims += p.countDistributed()
 	if written.Chain() != "" {
 		r.ackedInChain += p.ackedMessages
@@ -263,7 +255,7 @@ func (g *claimGroup) acceptClaims(p *plan) {
 // scansAgain reports whether the group continues in the record that it has just written, because the scan stopped at one of
 // its limits. With keys it leaves that to claimRecords, because blocked messages may first have to move to leaves.
 func (g *claimGroup) scansAgain(p *plan) bool {
-	return !g.sub.TracksKeys() && p.scanTruncated && g.MessagesLeft > 0 && !g.SkipLimitReached() && !p.attempt.deadline.Passed()
+	return !g.sub.TracksKeys() && p.scanTruncated && g.MessagesLeft > 0 && !g.SkipLimitReached() && !p.attempt.Deadline.Passed()
 }
 
 // noteFindings records a plan's findings, and whether its records show a stale map or a drained segment.

@@ -32,8 +32,7 @@ import (
 
 const (
 	// minHandoffIdle is how long a poll must have slept, and maxHandoffMessages the size of the largest append. Under load
-	// a consumer is more efficient if it claims what several appends have accumulated. An append of this size is
-	// also too small to be a flood, so a fair subscription does not look at its keys.
+	// a consumer is more efficient if it claims what several appends have accumulated.
 	minHandoffIdle     = 100 * time.Microsecond
 	maxHandoffMessages = cursors.MinFlood / 2
 	// handoffPlanTimeout limits how long an append waits for reads that only the poll needs, such as those of its result topic.
@@ -289,12 +288,12 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 
 	turn := &segmentTurn{seg: end.seg, first: end.cur, view: s.Views.NewView(m, end.seg, pass.now).ForSubscription(sub)}
 	turn.view.AssumeAppend(end.head, op.Refs)
-	p, err := pass.plan(ctx, turn.attemptOnFirstRecord(), end.cur, pass.Budget)
+	p, err := pass.plan(ctx, turn.attemptOnFirstRecord(), end.cur, pass.MessagesLeft)
 	if err != nil || len(p.claims) == 0 || len(p.update.Done) > 0 {
 		return nil
 	}
 	p.stampLastClaim(pass.now)
-	pass.claimsOnlyAppended = !slices.ContainsFunc(p.claims, func(pc plannedClaim) bool { return pc.claim.Parts[0].Lo < end.head.Next })
+	pass.claimsOnlyAppended = !slices.ContainsFunc(p.claims, func(pc plannedClaim) bool { return pc.Claim.Parts[0].Lo < end.head.Next })
 	return p
 }
 

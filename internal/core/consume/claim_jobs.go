@@ -55,7 +55,7 @@ func (c *claimPass) checkJobs(ctx context.Context) error {
 	if len(marked) == 0 {
 		return nil
 	}
-	c.claims = slices.DeleteFunc(c.claims, func(pc plannedClaim) bool { return len(pc.runs) == 0 })
+	c.claims = slices.DeleteFunc(c.claims, func(pc plannedClaim) bool { return len(pc.Runs) == 0 })
 	if err = c.endMarked(ctx, marked, records); err == nil {
 		c.leaveUnfinished()
 		return nil
@@ -72,7 +72,7 @@ func (c *claimPass) jobRecords() *cursors.JobRecords {
 	records := cursors.NewJobRecords(c.sub)
 	for i := range c.claims {
 		pc := &c.claims[i]
-		for _, part := range pc.claim.Parts {
+		for _, part := range pc.Claim.Parts {
 			// Where jobs are being cancelled, the next block is read too, so that the claim which enters it knows what to skip.
 			if c.s.Views.KnowsCancelsNear(c.sub, queue.MessageID{Segment: pc.seg.ID, Offset: part.Lo}) {
 				part.Hi += record.CancelBlock
@@ -96,13 +96,13 @@ func (c *claimPass) mayHaveProgress(pc *plannedClaim) iter.Seq2[queue.Offset, qu
 		if c.sub.Policy().Forwards { // the header would become a part of the copy
 			return
 		}
-		for i := range pc.runs {
-			if first, ok := firstIDOf(&pc.runs[i]); ok && !yield(pc.runs[i].Lo, first) {
+		for i := range pc.Runs {
+			if first, ok := firstIDOf(&pc.Runs[i]); ok && !yield(pc.Runs[i].Lo, first) {
 				return
 			}
 		}
-		for _, r := range pc.previousState() {
-			for off := r.Lo; off < min(r.Hi, pc.firstNew) && !cursors.IsDeferred(r); off++ {
+		for _, r := range pc.PreviousState() {
+			for off := r.Lo; off < min(r.Hi, pc.FirstNew) && !cursors.IsDeferred(r); off++ {
 				if !yield(off, queue.MessageID{Segment: pc.seg.ID, Offset: off}) {
 					return
 				}
@@ -121,7 +121,7 @@ func firstIDOf(run *logview.Run) (_ queue.MessageID, retried bool) {
 
 // markedIn returns the claim's jobs whose cancels have been requested.
 func (pc *plannedClaim) markedIn(records *cursors.JobRecords) (marked []record.OffsetRange) {
-	for _, part := range pc.claim.Parts {
+	for _, part := range pc.Claim.Parts {
 		for off := part.Lo; off < part.Hi; off++ {
 			if records.Marks(queue.MessageID{Segment: pc.seg.ID, Offset: off}).IsRequested(off) {
 				marked = rangeset.Append(marked, record.OffsetRange{Lo: off, Hi: off + 1})
@@ -136,10 +136,10 @@ func (c *claimPass) endMarked(ctx context.Context, marked []plannedClaim, record
 	for i := range marked {
 		pc := &marked[i]
 		var requested []*cursors.JobCancel
-		for _, part := range pc.claim.Parts {
+		for _, part := range pc.Claim.Parts {
 			for off := part.Lo; off < part.Hi; off++ {
 				if !records.Marks(queue.MessageID{Segment: pc.seg.ID, Offset: off}).IsCancelled(off) {
-					requested = append(requested, &cursors.JobCancel{Offset: off, Undelivered: pc.claim.ID})
+					requested = append(requested, &cursors.JobCancel{Offset: off, Undelivered: pc.Claim.ID})
 				}
 			}
 		}
@@ -165,8 +165,8 @@ func (c *claimPass) endUnrecorded(ctx context.Context, claims []plannedClaim) er
 
 func receiptsOfClaims(claims []plannedClaim) (receipts []queue.Receipt) {
 	for i := range claims {
-		for _, part := range claims[i].claim.Parts {
-			receipts = append(receipts, queue.Receipt{Segment: claims[i].seg.ID, Claim: claims[i].claim.ID, Lo: part.Lo, Hi: part.Hi})
+		for _, part := range claims[i].Claim.Parts {
+			receipts = append(receipts, queue.Receipt{Segment: claims[i].seg.ID, Claim: claims[i].Claim.ID, Lo: part.Lo, Hi: part.Hi})
 		}
 	}
 	return receipts
@@ -192,7 +192,7 @@ func (p *plan) whyDrainStops(ctx context.Context) error {
 	if !p.sub.Policy().Cancellable {
 		return errDeliverable
 	}
-	next, blocks := p.claims[0].claim.Parts[0].OffsetRange, 0
+	next, blocks := p.claims[0].Claim.Parts[0].OffsetRange, 0
 	for marks, err := range p.s.Cursors.MarksIn(ctx, p.sub, p.seg.ID, record.OffsetRange{Lo: next.Lo, Hi: queue.MaxOffset}) {
 		if err != nil {
 			return err

@@ -272,7 +272,7 @@ func TestKeyedScanIsBoundedAndResumes(t *testing.T) {
 	}
 	f.WantClaim("the next", 10, "cold1")
 	f.WantClaim("nothing", 10, "")
-	teststore.WantOps(t, "all is known", f.Count(func() { f.WantClaim("nothing", 10, "") }), "get cursor 1, get head 1, query due 1")
+	teststore.WantOps(t, "all is known", f.Count(func() { f.WantClaim("nothing", 10, "") }), "get cursor 1, get head 1")
 	f.Ack("a", hot)
 	f.WantClaim("the hot one's turn", 1, "hot1")
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
@@ -71,10 +72,10 @@ func (g *claimGroup) claimLeaves(ctx context.Context, turn *segmentTurn, share b
 	if turn.inFlightElsewhere, err = g.inFlightInLeaves(ctx, turn); err != nil {
 		return false, err
 	}
-	if span := g.firstRequest.selector.span(); span != nil {
+	if span := g.firstRequest.selector.Span(); span != nil {
 		return false, g.claimSpanFromLeaves(ctx, turn, span.OffsetRange)
 	}
-	hasNew, err := hasNewMessages(ctx, turn.view, turn.first)
+	hasNew, err := claimplan.HasNewMessages(ctx, turn.view, turn.first)
 	if err != nil {
 		return false, err
 	}
@@ -93,7 +94,7 @@ func (g *claimGroup) claimLeavesBeforeFirstRecord(ctx context.Context, turn *seg
 	due, _ := cursors.DueEntries(g.sub, turn.first, g.now)
 	entitled := 0 // to a share of this response
 	if hasNew {
-		entitled = maxNewMessages(turn.view, turn.first)
+		entitled = claimplan.MaxNewMessages(turn.view, turn.first)
 	}
 	for i := 0; i < len(due) && (g.sub.Fair || g.sub.RateLimitPerKey.IsSet()); i++ {
 		entitled += due[i].Count
@@ -103,7 +104,7 @@ func (g *claimGroup) claimLeavesBeforeFirstRecord(ctx context.Context, turn *seg
 		// Half a response each would break up groups. The first record goes first, unless it kept the leaves out of this process's
 		// last response. A function may not have seen that one.
 		leavesFirst := g.s.cache.leavesFirst.Remove(cursorID{g.sub.ID, turn.seg.ID})
-		if leavesFirst || g.s.TuneForDynamoDB && g.members[0].reorders(choiceLeavesFirst, turn.seg.ID) {
+		if leavesFirst || g.s.TuneForDynamoDB && g.members[0].Reorders("leaves first", turn.seg.ID) {
 			return false, g.claimDueLeaves(ctx, turn)
 		}
 		return true, nil
@@ -112,7 +113,7 @@ func (g *claimGroup) claimLeavesBeforeFirstRecord(ctx context.Context, turn *seg
 		return true, nil
 	}
 	if shares {
-		reserved := g.reserve(min(g.members[0].share(choiceLeafOrFirstRecord, turn.seg.ID, g.MessagesLeft, true), entitled))
+		reserved := g.reserve(min(g.members[0].Share("leaf or first record", turn.seg.ID, g.MessagesLeft, true), entitled))
 		defer g.unreserve(reserved)
 		if g.s.TuneForDynamoDB && g.Satisfied() {
 			return true, nil // reading the index would only give other processes time to change the first record
@@ -141,7 +142,7 @@ func (g *claimGroup) claimShareOfFirstRecord(ctx context.Context, turn *segmentT
 		}()
 	}
 	a := turn.attemptOnFirstRecord()
-	a.mayChain = turn.first != nil && g.mayChain()
+	a.MaySort = g.maySort(turn.first)
 	return g.claimFirstRecord(ctx, turn, a)
 }
 
@@ -150,11 +151,12 @@ func (g *claimGroup) claimShareOfFirstRecord(ctx context.Context, turn *segmentT
 // segment needs no further scan.
 func (g *claimGroup) returnToLeaves(ctx context.Context, turn *segmentTurn, leavesHaveMore bool) (done bool, err error) {
 	defer g.unreserve(g.holdRestOfShares())
-	won := g.wrote && g.s.Cursors.WaitsForActiveKeys(g.sub) || turn.outgrown && !g.sub.TracksKeys() // see splitsAfterClaim
+	won := g.wrote && g.s.Cursors.WaitsForActiveKeys(g.sub) || turn.outgrown && (!g.sub.TracksKeys() || g.competesForChains()) // see splitsAfterClaim
 	if won {
-		g.s.Cursors.ChainStragglers(ctx, g.sub, turn.distributed.DistributedKeys, 1)
+		g.s.Cursors.ChainStragglers(ctx, g.sub, &turn.shared.SharedLeaves, 1)
 	}
-	if (won || turn.scanTruncated && cursors.RoundRobin(g.sub) && !turn.deadline.Passed()) && !g.leavesSplitToChaining(turn) {
+	turn.contested = g.sub.Fair && g.s.Cursors.LargeRecords && (g.wrote && g.Satisfied() || leavesHaveMore)
+	if won || (turn.scanTruncated || turn.contested) && cursors.RoundRobin(g.sub) && !turn.deadline.Passed() {
 		// Split now, while this process has cached the keys of the messages that it skipped.
 		if err := g.splitFirstRecord(ctx, turn); err != nil {
 			return true, err
@@ -186,9 +188,9 @@ func (g *claimGroup) claimDueLeaves(ctx context.Context, turn *segmentTurn) erro
 		q.Limit = dueLeavesPerReadUnit
 	}
 	if cursors.FairWithoutChains(g.sub) { // redeliveries go before deferred floods, except that those sometimes get half
-		if g.members[0].reorders(choiceFloodsFirst, turn.seg.ID) {
+		if g.members[0].Reorders("floods first", turn.seg.ID) {
 			floods, reserved := q, g.reserve(g.MessagesLeft/2)
-			floods.To = afterDeferredLeaves()
+			floods.To = cursors.AfterDeferredLeaves()
 			err := g.searchLeafIndex(ctx, turn, floods)
 			g.unreserve(reserved)
 			if err != nil || g.Satisfied() {
@@ -196,7 +198,7 @@ func (g *claimGroup) claimDueLeaves(ctx context.Context, turn *segmentTurn) erro
 			}
 		}
 		redeliveries := q
-		redeliveries.From, turn.retriesOnly = afterDeferredLeaves(), true
+		redeliveries.From, turn.retriesOnly = cursors.AfterDeferredLeaves(), true
 		err := g.searchLeafIndex(ctx, turn, redeliveries)
 		turn.retriesOnly = false
 		if err != nil || g.Satisfied() {
@@ -247,7 +249,7 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, turn *segmentTurn, q me
 			due[last].nextAt = due[last].first.At // the next page may have a leaf that has been due for as long
 		}
 		if g.needsRefill(ctx, turn, due) {
-			return errDistribute
+			return claimplan.ErrDistribute
 		}
 		if len(due) > 0 {
 			if err := g.yieldToFirstRecord(turn); err != nil {
@@ -414,12 +416,16 @@ func (g *claimGroup) claimFromLeafWith(
 	}
 	wanted := g.MessagesLeft
 	elsewhere := turn.inFlightElsewhere + cursors.CountAgainstLimit(g.sub, turn.first, g.now) - cursors.CountAgainstLimit(g.sub, leaf, g.now)
-	r, err := claim(ctx, &recordAttempt{
-		seg: turn.seg, view: turn.view, cur: leaf, allowance: turn.allowance, inFlightElsewhere: elsewhere, ahead: ahead,
-		knowsKey: g.sharesChains(turn) || g.ownsChains(),
-	})
+	a := &recordAttempt{
+		Segment: turn.seg, View: turn.view, cur: leaf, Allowance: turn.allowance, inFlightElsewhere: elsewhere, Ahead: ahead,
+		KnowsKey: g.sharesChains(turn) || g.ownsChains(),
+	}
+	if cursors.IsShared(g.sub, leaf) && !g.sub.OrderedByKey() { // the limit may have been lowered
+		a.First, a.Ancestors, a.Shared = turn.first, turn.ancestors, &turn.shared
+	}
+	r, err := claim(ctx, a)
 	turn.expired = append(turn.expired, r.expired...)
-	if errors.Is(err, errDistribute) {
+	if errors.Is(err, claimplan.ErrDistribute) {
 		turn.contended = r.cur
 	}
 	if err != nil {

@@ -98,7 +98,7 @@ func (r *claimRequest) visibilityTimeout(sub *record.Subscription) time.Duration
 	return cmp.Or(r.visibility, sub.VisibilityTimeout)
 }
 
-// isFIFO reports whether the request selects messages by group, as claim_fifo.go describes.
+// isFIFO reports whether the request selects messages by group, as fifo.go in package claimplan describes.
 func (r *claimRequest) isFIFO(sub *record.Subscription) bool { return r.fifo && sub.OrderedByKey() }
 
 // claimPass is one pass of one request over the topic's segments. It collects the claims of the response. A long poll
@@ -119,7 +119,7 @@ type claimPass struct {
 	takenOver map[queue.ClaimID]bool
 	// isolationBySegment keeps the state of each segment, because a pass can claim from the same segment twice.
 	isolationBySegment map[queue.SegmentID]cursors.IsolationState
-	// turns are those that the pass has used; see choose.
+	// turns are those that the pass has used; see Choose.
 	turns map[turnKey]int
 	// signaled is set if a signal of the topic started the pass, and waited once the pass has waited in the queue of a
 	// paced cursor.
@@ -139,9 +139,6 @@ type claimPass struct {
 	metLastAttempt bool
 	// distributes is set in the copy of a pass that selects the messages of a distribution.
 	distributes bool
-	// skipsAll is set in the copy that skips the messages which are to move to chains, up to maxSkips.
-	skipsAll bool
-	maxSkips int
 	contention
 	// superseded is set if the pass has moved the subscription, or a repair has revealed that it was moved.
 	superseded bool
@@ -242,3 +239,28 @@ func tooManyInFlight(sub *record.Subscription) error {
 }
 
 func isTooManyInFlight(err error) bool { return queue.CodeOf(err) == queue.CodeTooManyInFlight }
+
+// SlotsLeft returns the free slots that the response has not filled, and whether it has a last attempt.
+func (c *claimPass) SlotsLeft() (slots int, hasLastAttempt bool) {
+	slots = *c.req.freeSlots
+	for i := range c.claims {
+		claim := &c.claims[i].Claim
+		hasLastAttempt = hasLastAttempt || c.sub.Exhausted(claim.Attempt)
+		for _, p := range claim.Parts {
+			slots -= p.Len()
+		}
+	}
+	return slots, hasLastAttempt
+}
+
+// needsSlots reports whether the response has to end for lack of free slots; see last_attempts.go in package claimplan.
+func (c *claimPass) needsSlots() bool {
+	if c.req.freeSlots == nil || !c.sub.DeadLetters() {
+		return false
+	}
+	slots, hasLastAttempt := c.SlotsLeft()
+	return slots <= 0 && (hasLastAttempt || c.metLastAttempt)
+}
+
+// Satisfied reports whether the response can take no more.
+func (c *claimPass) Satisfied() bool { return c.progress.Satisfied() || c.needsSlots() }

@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
-	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/ratelimit"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -28,24 +27,6 @@ func (pr *progress) noteRateLimit(until queue.Millis) {
 	}
 }
 
-// reserveTokens reserves the tokens for a scan that the plan adopts, and notes when the keys that it skipped are due.
-func (p *plan) reserveTokens(sc *cursors.Scanner) {
-	p.nextDue = queue.Earlier(p.nextDue, sc.AdmitsAt)
-	if sc.AdmitsAt != 0 && !sc.AtInFlightLimit && !p.pass.NonEmpty && !p.pass.req.isFIFO(p.sub) {
-		p.attempt.result.rateDue = p.nextDue // only the tokens hold the record's messages back
-	}
-	for _, sel := range sc.Selections {
-		p.attempt.allowance.Reserve(ratelimit.Total, sel.Count)
-		for i := range sel.Runs {
-			for _, key := range sel.Runs[i].Keys {
-				if key != logview.NoKey {
-					p.attempt.allowance.Reserve(uint64(key), 1)
-				}
-			}
-		}
-	}
-}
-
 // writeWithTokens is plan.write under a rate limit. It also settles the plan's reserved tokens.
 func (g *claimGroup) writeWithTokens(ctx context.Context, p *plan) (cur *record.Cursor, written bool, err error) {
 	if g.s.SeparateTokenWrites {
@@ -53,12 +34,12 @@ func (g *claimGroup) writeWithTokens(ctx context.Context, p *plan) (cur *record.
 	}
 	cur, written, err = p.write(ctx)
 	if written {
-		p.attempt.allowance.Commit()
+		p.attempt.Allowance.Commit()
 		return cur, true, nil
 	}
-	p.buckets = p.attempt.allowance.Targets()
+	p.buckets = p.attempt.Allowance.Targets()
 	g.contested = p.contested()
-	p.attempt.allowance.Reset()
+	p.attempt.Allowance.Reset()
 	switch {
 	case err == nil && g.sub.RateLimit.IsSet():
 		err = errTokensTaken // all processes wake for the same token, so the bucket has probably changed too
@@ -99,8 +80,8 @@ func (turn *segmentTurn) keyEmptyUntil(chain record.Chain) queue.Millis {
 // chargeLookahead records the claims of a plan that was written in the request's lookahead.
 func (c *claimPass) chargeLookahead(p *plan) {
 	for i := range p.claims {
-		for j := range p.claims[i].runs {
-			c.lookahead.Add(&p.claims[i].runs[j])
+		for j := range p.claims[i].Runs {
+			c.lookahead.Add(&p.claims[i].Runs[j])
 		}
 	}
 }

@@ -29,7 +29,7 @@ const maxBucketWait = 3 * time.Second
 
 // writeThenTakeTokens is writeWithTokens with Deps.SeparateTokenWrites.
 func (g *claimGroup) writeThenTakeTokens(ctx context.Context, p *plan) (cur *record.Cursor, written bool, err error) {
-	a := p.attempt.allowance
+	a := p.attempt.Allowance
 	g.contested = p.contested()
 	if !a.CoversTotal() {
 		if p.update.Create == nil {
@@ -66,7 +66,7 @@ func (g *claimGroup) writeThenTakeTokens(ctx context.Context, p *plan) (cur *rec
 		for i := range member.claims {
 			cur = g.s.revertPart(ctx, &member.claims[i], refused, cur)
 		}
-		member.claims = slices.DeleteFunc(member.claims, func(pc plannedClaim) bool { return len(pc.runs) == 0 })
+		member.claims = slices.DeleteFunc(member.claims, func(pc plannedClaim) bool { return len(pc.Runs) == 0 })
 	}
 	return cur, true, nil
 }
@@ -89,8 +89,8 @@ func (p *plan) claimedMessages() (offsets []queue.Offset, keys []uint64) {
 	var runs []*logview.Run
 	for _, member := range p.members {
 		for i := range member.claims {
-			for j := range member.claims[i].runs {
-				runs = append(runs, &member.claims[i].runs[j])
+			for j := range member.claims[i].Runs {
+				runs = append(runs, &member.claims[i].Runs[j])
 			}
 		}
 	}
@@ -111,12 +111,12 @@ func (p *plan) claimedMessages() (offsets []queue.Offset, keys []uint64) {
 // record cur as the release leaves it.
 func (s *Service) revertPart(ctx context.Context, pc *plannedClaim, ranges []record.OffsetRange, cur *record.Cursor) *record.Cursor {
 	refused := pc.cut(ranges)
-	retries := refused.previousState()
+	retries := refused.PreviousState()
 	if len(retries) == 0 {
 		return cur
 	}
 	s.revertMessages(ctx, pc, retries)
-	_, result, err := record.AckUpdate{Claim: pc.claim.ID, Release: retries}.Change(&meta.Item{Record: cur})
+	_, result, err := record.AckUpdate{Claim: pc.Claim.ID, Release: retries}.Change(&meta.Item{Record: cur})
 	after, _ := cursors.After(result, err)
 	return cmp.Or(after, cur)
 }

@@ -1,45 +1,28 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
-	"github.com/spillway-mq/spillway/internal/core/ratelimit"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file is the third level of a claim (see claim.go): one record of a cursor, which is its first record or a leaf.
 
-// recordAttempt is an attempt to claim from one record. It is all that a plan may see of the turn at the cursor. Whoever creates it
-// sets its fields, and the attempt itself changes only result, and what view, allowance, horizon and distributed point to.
+// recordAttempt is an attempt to claim from one record. Whoever creates it sets its fields, and the attempt itself changes only
+// result, and what Source lets plans change.
 type recordAttempt struct {
-	seg  *record.Segment
-	view *logview.View
+	claimplan.Source
 	// cur is the record at the start of the attempt, or nil if the cursor does not exist yet.
 	cur *record.Cursor
-	// allowance is nil unless the subscription has a rate limit.
-	allowance *ratelimit.Allowance
 	// inFlightElsewhere counts the messages in flight in the cursor's other records, as of cur.
 	inFlightElsewhere int
-	// ahead counts the unfinished messages of a chain's key that precede the record.
-	ahead int
-	// knowsKey lets the scan of a chain take the key from its name.
-	knowsKey bool
-
-	// The following fields are set only for a first record; see segmentTurn.attemptOnFirstRecord.
-	deadline    cursors.Deadline
-	leafClaims  uint64
-	ancestors   ancestors
-	horizon     *horizon
-	distributed *distributedKeys
-	// mayChain lets a scan that finds mostly blocked messages fail with errStalled.
-	mayChain bool
-	// continuation is set if a FIFO claim follows one key from its leaves into the first record.
-	continuation *continuation
-	// finders keeps what the attempt's scans have read of the chains.
-	finders cursors.ChainFinders
+	// leafClaims is set only for a first record; see segmentTurn.attemptOnFirstRecord.
+	leafClaims uint64
 
 	result attemptResult
 }
@@ -60,14 +43,18 @@ type attemptResult struct {
 	// progressed means that some of the work need not be repeated.
 	scanned, scanIncomplete, progressed bool
 
-	// fullOfRetries means that retries have kept a plan from taking new messages. Set by plan.waitForBriefFailures.
-	fullOfRetries bool
-	// stoppedInBacklog means that a limit has ended the last scan before the new messages. Set by plan.scan.
-	stoppedInBacklog bool
-	// rateDue is when the record is due again, if its keys had no tokens. Set by plan.reserveTokens.
-	rateDue queue.Millis
+	// addNotes sets these from the claimplan.Notes of every plan.
+	fullOfRetries, stoppedInBacklog, outOfSkips, outOfTime bool
+	rateDue                                                queue.Millis
 	// expired are the expired messages that the updates have skipped. Set by plan.write.
 	expired []logview.ExpiredRange
+}
+
+func (r *attemptResult) addNotes(n claimplan.Notes) {
+	r.fullOfRetries, r.rateDue = r.fullOfRetries || n.FullOfRetries, cmp.Or(n.RateDue, r.rateDue)
+	if n.Scanned {
+		r.stoppedInBacklog, r.outOfSkips, r.outOfTime = n.StoppedInBacklog, n.OutOfSkips, n.OutOfTime
+	}
 }
 
 func (a *recordAttempt) isLeaf() bool { return a.cur != nil && a.cur.Leaf != "" }
@@ -105,7 +92,7 @@ func (g *claimGroup) claimRecord(ctx context.Context, a *recordAttempt) (attempt
 	cur, err = g.deadLetterExhausted(ctx, a, cur)
 	g.fail(err)
 
-	contender, attemptCtx := g.s.Cursors.NewContender("claim", a.seg.ID), ctx
+	contender, attemptCtx := g.s.Cursors.NewContender("claim", a.Segment.ID), ctx
 	defer contender.Reset()
 	conflicts := g.conflicts
 	for writes := 0; writes < cursors.MaxAttempts; {
@@ -128,7 +115,7 @@ func (g *claimGroup) claimRecord(ctx context.Context, a *recordAttempt) (attempt
 		}
 
 		// Row locks: a record that keeps conflicting is locked and planned again, unless the plan has reserved tokens.
-		if a.allowance == nil && contender.ExpectsConflict(cur) {
+		if a.Allowance == nil && contender.ExpectsConflict(cur) {
 			if attemptCtx, cur, err = contender.LockRecord(ctx, cur); err != nil {
 				return a.end(cur), err
 			}
@@ -137,7 +124,7 @@ func (g *claimGroup) claimRecord(ctx context.Context, a *recordAttempt) (attempt
 
 		// Write the messages as claimed.
 		var written bool
-		if a.allowance == nil {
+		if a.Allowance == nil {
 			cur, written, err = p.write(attemptCtx)
 		} else {
 			// Rate limits: the write also takes the tokens.

@@ -510,6 +510,7 @@ func TestManyKeysInFlight_Slow(t *testing.T) {
 		t.Cleanup(func() { _ = records.Close() })
 		o.Records = records
 	}
+	o.Change = func(d *consume.Deps) { d.MaxCursorBytes = 1000 } // a server's large first record would hold all claims of the short run
 	f := consumetest.New(t, o)
 	m, _ := f.CreateOrdered(func(s *record.Subscription) { s.Fair, s.KeepFirstDelivery, s.MaxInFlight = true, true, messages })
 	var held [][]consumetest.Received

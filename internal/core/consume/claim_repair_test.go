@@ -28,7 +28,7 @@ import (
 type failover struct{ *testsys.System }
 
 func simulateFailover(t *testing.T, cfg topics.SubscriptionConfig, test func(f failover)) {
-	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
+	testsys.Simulate(t, system.Deps{MaxCursorBytes: 1000}, func(s *testsys.System) { // with a server's size, a few hundred keys get no leaves
 		f := failover{s}
 		cfg.VisibilityTimeout = 3 * time.Hour
 		f.CreateTopic("a", topics.Config{})

@@ -77,29 +77,25 @@ type keptMessage struct {
 	record meta.Key
 }
 
-// keptKeys counts, by key, the kept messages that a scan of the plan's record would overlook. The rules for keys look only at that record
-// and at earlier messages, whereas a replay reaches messages that precede running ones.
-func (p *plan) keptKeys(ctx context.Context) (map[logview.KeyHash]int, error) {
-	if p.sub.Kept == nil {
-		return nil, nil //nolint:nilnil // no key is held
-	}
-	c := p.pass
+// KeptKeys counts, by key, the kept messages that a scan of the record cur would overlook. The rules for keys look only at that record
+// and at earlier messages, whereas a replay reaches messages that precede running ones. until is the first expiry among them.
+func (c *claimPass) KeptKeys(ctx context.Context, seg *record.Segment, cur *record.Cursor) (keys map[logview.KeyHash]int, until queue.Millis, _ error) {
 	if err := c.readKept(ctx); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	ancestors, _ := c.undrainedAncestors(p.seg)
-	keys := make(map[logview.KeyHash]int)
+	ancestors, _ := c.undrainedAncestors(seg)
+	keys = make(map[logview.KeyHash]int)
 	for _, msg := range c.kept {
-		overlooked := !slices.ContainsFunc(ancestors, func(seg *record.Segment) bool { return seg.ID == msg.id.Segment })
-		if msg.id.Segment == p.seg.ID {
-			overlooked = c.req.isFIFO(p.sub) || p.cur.Leaf != "" && msg.id.Offset >= p.cur.LeafRange().Hi
+		overlooked := !slices.ContainsFunc(ancestors, func(a *record.Segment) bool { return a.ID == msg.id.Segment })
+		if msg.id.Segment == seg.ID {
+			overlooked = c.req.isFIFO(c.sub) || cur.Leaf != "" && msg.id.Offset >= cur.LeafRange().Hi
 		}
 		if overlooked && msg.key != logview.NoKey {
 			keys[msg.key]++
-			p.nextDue = queue.Earlier(p.nextDue, msg.expires)
+			until = queue.Earlier(until, msg.expires)
 		}
 	}
-	return keys, nil
+	return keys, until, nil
 }
 
 // mayBeReplayed yields the jobs of a claim that may have been sent before a seek.
@@ -108,8 +104,8 @@ func (c *claimPass) mayBeReplayed(pc *plannedClaim) iter.Seq[queue.MessageID] {
 		if !c.sub.Policy().MayReplay {
 			return
 		}
-		for i := range pc.runs {
-			run := &pc.runs[i]
+		for i := range pc.Runs {
+			run := &pc.Runs[i]
 			if run.Loc.Ref != nil && run.Loc.Ref.VisibleAt() > c.sub.Modified {
 				continue
 			}
@@ -140,7 +136,7 @@ func (c *claimPass) endRetriedJobs(ctx context.Context, records *cursors.JobReco
 	if len(ended) == 0 {
 		return nil
 	}
-	c.claims = slices.DeleteFunc(c.claims, func(pc plannedClaim) bool { return len(pc.runs) == 0 })
+	c.claims = slices.DeleteFunc(c.claims, func(pc plannedClaim) bool { return len(pc.Runs) == 0 })
 	c.leaveUnfinished()
 	err := c.endUnrecorded(ctx, ended)
 	if err != nil {

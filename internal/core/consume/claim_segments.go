@@ -33,6 +33,7 @@ func (c *claimPass) refreshStaleMap(ctx context.Context) bool {
 // upcomingTurns yields a turn for each segment that may have messages. While they are empty, it reads more and more of them at
 // once, so that a topic with many segments is quick to poll.
 func (c *claimPass) upcomingTurns(ctx context.Context, segs []*record.Segment) iter.Seq[*segmentTurn] {
+	span := c.req.selector.Span()
 	return func(yield func(*segmentTurn) bool) {
 		first, width := c.startSegment(segs), 1
 		var deferred []*record.Segment // scanned after all of segs
@@ -42,7 +43,7 @@ func (c *claimPass) upcomingTurns(ctx context.Context, segs []*record.Segment) i
 				switch seg := segs[(first+i)%len(segs)]; {
 				case i >= len(segs):
 					wave = append(wave, &segmentTurn{seg: deferred[i-len(segs)]})
-				case c.s.Cursors.IsDrained(c.sub, seg) || !c.req.selector.admitsSegment(seg.ID) || c.followsUnreached(seg):
+				case c.s.Cursors.IsDrained(c.sub, seg) || span != nil && span.Segment != seg.ID || c.followsUnreached(seg):
 				case c.wasRecentlyEmpty(seg):
 					deferred = append(deferred, seg)
 				default:
@@ -137,7 +138,7 @@ func (c *claimPass) startSegment(segs []*record.Segment) int {
 	} else if c.s.TuneForDynamoDB && c.acks == nil && len(segs) > 1 {
 		preferred = c.distributedSegments(segs)
 	}
-	if (c.acks != nil || len(preferred) > 0) && c.choose(choiceAckedSegment, "", randomOneIn) > 0 {
+	if (c.acks != nil || len(preferred) > 0) && c.Choose("acked segment", "", randomOneIn) > 0 {
 		acked := slices.IndexFunc(segs, func(seg *record.Segment) bool { return c.acks != nil && seg.ID == c.acks.receipts[0].Segment })
 		switch {
 		case len(preferred) > 0 && !slices.Contains(preferred, acked):
@@ -146,7 +147,7 @@ func (c *claimPass) startSegment(segs []*record.Segment) int {
 			return acked
 		}
 	}
-	return c.choose(choiceSegment, "", len(segs))
+	return c.Choose("segment", "", len(segs))
 }
 
 // segmentsInKeyOrder yields the sets of segments to scan, for a subscription that tracks keys. Each set depends on the scan of

@@ -22,12 +22,6 @@ import (
 // Skipped messages lose their place in the fair order, and each skipped key costs a chain of leaves.
 const maxProbeReach = 2000
 
-// Span is a range of messages in one segment.
-type Span struct {
-	Segment queue.SegmentID
-	record.OffsetRange
-}
-
 // ProbeCandidate is a run of claimable messages without a counted delivery.
 type ProbeCandidate struct {
 	Span
@@ -88,7 +82,7 @@ func (s *TriggerService) probeCandidatesIn(ctx context.Context, m *catalog.Map, 
 	add := func(r record.OffsetRange, failed bool) {
 		r.Lo = max(r.Lo, v.Start)
 		if r.Lo < r.Hi {
-			found, waiting = append(found, ProbeCandidate{Span{seg.ID, r}, r.Len(), failed}), waiting+r.Len()
+			found, waiting = append(found, ProbeCandidate{Span{Segment: seg.ID, OffsetRange: r}, r.Len(), failed}), waiting+r.Len()
 		}
 	}
 	for _, cur := range append(leaves, first) {
@@ -126,7 +120,7 @@ func keyCandidates(
 				blocked[chain] = true
 				return
 			}
-			c = ProbeCandidate{Span: Span{v.ID, record.OffsetRange{Lo: off, Hi: off + 1}}, Failed: cursors.LastFailure(retry.Reason) != ""}
+			c = ProbeCandidate{Span: Span{Segment: v.ID, OffsetRange: record.OffsetRange{Lo: off, Hi: off + 1}}, Failed: cursors.LastFailure(retry.Reason) != ""}
 		}
 		c.Weight += messages
 		byChain[chain] = c
@@ -142,7 +136,7 @@ func keyCandidates(
 	}
 	for _, leaf := range leaves {
 		switch unfinished := cursors.UnfinishedIn(leaf); {
-		case sub.OrderedByKey() && leaf.Chain() == "": // each message of a distributed leaf has a different key
+		case cursors.IsShared(sub, leaf):
 			if err := addKeys(leaf, unfinished...); err != nil {
 				return slices.Collect(maps.Values(byChain)), err
 			}
@@ -173,8 +167,8 @@ func (g *claimGroup) claimSpanFromLeaves(ctx context.Context, turn *segmentTurn,
 	if span.Lo >= span.Hi {
 		return nil
 	}
-	if cursors.HasDistributedKeys(g.sub, turn.first.Leaves) {
-		if err := g.claimSpanFromDistributed(ctx, turn, span); err != nil || g.Satisfied() {
+	if cursors.MayHaveSharedLeaves(g.sub, turn.first.Leaves) {
+		if err := g.claimSpanFromShared(ctx, turn, span); err != nil || g.Satisfied() {
 			return err
 		}
 	}
@@ -201,9 +195,9 @@ func (g *claimGroup) claimSpanFromLeaves(ctx context.Context, turn *segmentTurn,
 	return nil
 }
 
-// claimSpanFromDistributed claims from the distributed leaves of an ordered subscription, which may remain from before it had a
+// claimSpanFromShared claims from the shared leaves of a subscription, which may remain from before it had a
 // trigger. They can overlap, so any that starts before the end of the span may have some of its messages.
-func (g *claimGroup) claimSpanFromDistributed(ctx context.Context, turn *segmentTurn, span record.OffsetRange) error {
+func (g *claimGroup) claimSpanFromShared(ctx context.Context, turn *segmentTurn, span record.OffsetRange) error {
 	q := record.OffsetLeaves(g.sub.ID, turn.seg.ID, span.Hi-1)
 	for leaf, err := range meta.Records[*record.Cursor](ctx, turn.first.Leaves.In(g.s.Meta), q) {
 		if err != nil {
@@ -237,7 +231,7 @@ func (g *claimGroup) claimSpanFromChains(ctx context.Context, turn *segmentTurn,
 		if err != nil {
 			return err
 		}
-		ahead, err := turn.ancestors.count(ctx, g.s.Cursors, g.sub, chain)
+		ahead, err := g.countInAncestors(ctx, turn, chain)
 		if err == nil && ahead < cursors.KeyWindow(g.sub) {
 			_, err = g.claimFromLeaf(ctx, turn, leaf, ahead)
 		}

@@ -13,27 +13,6 @@ import (
 // The claims of an asynchronous trigger have an excuse until their jobs start. Whether it holds is known only once they have expired,
 // so the next claim asks the trigger (see starts.go in package trigger).
 
-// HandOver is what a dispatcher knows of its target when it claims a job.
-type HandOver struct {
-	// Watched asks for a call of StartWatcher.OnStarted.
-	Watched bool
-	// HasRoom means that the target has run as many jobs at once as it will have with this one.
-	HasRoom bool
-}
-
-// excuse returns that of a job's claim, given the reason of its last delivery.
-func (h *HandOver) excuse(reason string) record.Excuse {
-	switch {
-	case h == nil:
-		return 0
-	case h.HasRoom && cursors.IsNotStarted(reason):
-		return record.ExcuseUnstartedWithRoom
-	case h.Watched:
-		return record.ExcuseUnstartedWatched
-	}
-	return record.ExcuseUnstarted
-}
-
 // IsInDoubt reports whether an unstarted job had been refused before, and its target was not known to have room for it.
 func IsInDoubt(claim *record.Claim) bool {
 	return claim.Parts[0].Excuse != record.ExcuseUnstartedWithRoom && cursors.IsNotStarted(claim.Reason)

@@ -36,10 +36,10 @@ func (p *plan) apply(ctx context.Context) (*record.Cursor, error) {
 	// Retention and rate limits: the same transaction counts the aged messages and takes the tokens.
 	if aged := p.view.AgedIn(p.update.Done); len(aged) > 0 {
 		from := move.Source{Subscription: p.sub, Segment: p.seg, View: p.view}
-		return p.s.applyCountingAged(ctx, from, &p.update, aged, p.attempt.allowance)
+		return p.s.applyCountingAged(ctx, from, &p.update, aged, p.attempt.Allowance)
 	}
-	if p.attempt.allowance != nil {
-		return p.s.applyWithTokens(ctx, &p.update, p.attempt.allowance)
+	if p.attempt.Allowance != nil {
+		return p.s.applyWithTokens(ctx, &p.update, p.attempt.Allowance)
 	}
 	return cursors.After(p.s.Meta.Apply(ctx, p.update))
 }

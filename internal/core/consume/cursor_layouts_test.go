@@ -109,7 +109,7 @@ func (f *cursorFixture) first() *record.Cursor { return f.Cursor(f.m, f.seg) }
 // split splits the first record in a new process with the given size limit.
 func (f *cursorFixture) split(plan *fault.Plan, maxBytes int, o cursors.SplitOptions) (*record.Cursor, error) {
 	s := f.process(plan)
-	s.Cursors.MaxCursorBytes = maxBytes
+	s.Cursors.MaxCursorBytes, s.Cursors.LargeRecords = maxBytes, false
 	cur, _, err := s.Cursors.SplitFirstRecord(f.T.Context(), f.sub, s.Views.NewView(f.m, f.seg, f.Millis()), f.first(), f.Millis(), o)
 	return cur, err
 }

@@ -59,8 +59,8 @@ func TestSplitReportsFailedReadsAndReturnsTheStoredRecord(t *testing.T) {
 				}
 				cur, err := f.split(plan, 1, cursors.SplitOptions{})
 				fired := plan.Fired()
-				// The batches are read together, and those after the first are read again after a failure.
-				if len(fired) > 0 && !fired[0].Write && fired[0].Op != "get object" {
+				// The batches are read together, and those after the first are read again after a failure. Key lists only save such reads.
+				if len(fired) > 0 && !fired[0].Write && fired[0].Op != "get object" && !strings.Contains(fired[0].Key, "[keys/") {
 					failed(t, plan, err)
 				}
 				if stored := f.first(); cur.Leaves != stored.Leaves || len(fired) == 0 && len(cursors.UnfinishedIn(stored)) > 0 {

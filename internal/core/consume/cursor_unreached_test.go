@@ -64,8 +64,9 @@ func TestUnreachedMessagesWaitForTheirChain(t *testing.T) {
 func TestSuccessorOpensEarlyOnceUnreachedMessagesArePassed(t *testing.T) {
 	f := consumetest.New(t, consumetest.Options{})
 	m, seg := f.CreateOrdered(func(s *record.Subscription) { s.Fair = true })
-	f.AddKeys(seg, true, "a0 a1 a2 b0")
+	f.AddKeys(seg, true, "a0 a1 a2")
 	f.WantClaim("first", 1, "a0")
+	f.AddKeys(seg, true, "b0")
 	f.WantChange(consumetest.ByID(backlog.ActionSkip, seg, 3), 1)
 	f.Send(publish(f, splitSegment(f, m, seg)), "a3 c0")
 	f.WantClaim("a key that the sealed segment lacks", 10, "c0")

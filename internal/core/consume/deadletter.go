@@ -32,7 +32,7 @@ func (g *claimGroup) deadLetterExhausted(ctx context.Context, a *recordAttempt, 
 	if err != nil || cur == nil || !g.sub.DeadLetters() {
 		return cur, err
 	}
-	from := move.Source{Map: g.m, Subscription: g.sub, Segment: a.seg, Cursor: cur.Key(), View: a.view}
+	from := move.Source{Map: g.m, Subscription: g.sub, Segment: a.Segment, Cursor: cur.Key(), View: a.View}
 	moves := 0
 	cur, err = g.s.deadLetter(from, cur, func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
 		moves++

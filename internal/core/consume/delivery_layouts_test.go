@@ -290,8 +290,8 @@ func (f *ruleFixture) received(claimed consume.Claimed) (got []consumetest.Recei
 	}
 	for _, m := range got {
 		f.latest[m.Body] = m
-		// A distributed message that has failed may move on to the chain of its key.
-		straggler := f.layout.distributed && f.layout.ordered && m.Attempt > 1 && f.placeOf(m.Offset) == inChain
+		// A distributed message that has failed may move on to the chain of its key. A sort also moves the messages that wait for it.
+		straggler := f.layout.distributed && f.layout.ordered && (m.Attempt > 1 || f.layout.dynamoDB) && f.placeOf(m.Offset) == inChain
 		if slices.Contains(f.stored, m.Body) && !straggler && !f.moved {
 			f.wantPlace(m.Body, f.placeFor(m.Body))
 		}

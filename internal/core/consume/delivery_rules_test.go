@@ -794,6 +794,7 @@ func wakeRules() []deliveryRule {
 		messages:  "a0",
 		test: func(f *ruleFixture) {
 			f.claim("a0")
+			f.Advance(time.Second) // a sort never follows the last one at once
 			f.Send(f.m, "a1")
 			f.longPoll(func() { f.ack("a0") }, 0, "a1")
 		},

@@ -77,7 +77,7 @@ func (s *TriggerService) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admi
 	}
 
 	attempt := turn.attemptOnFirstRecord()
-	p, err := pass.plan(ctx, attempt, turn.first, pass.Budget)
+	p, err := pass.plan(ctx, attempt, turn.first, pass.MessagesLeft)
 	if err != nil || !p.hasChanges() {
 		// A claim in flight may belong to a dispatcher that has died, unless it has only just taken the last commit.
 		return Claimed{More: cur.Next < head.Next || claims > 0 && now.Sub(head.LastAppend) > logview.HeadMaxAge}, err

@@ -15,7 +15,7 @@ import (
 // start only about 20 jobs a second. A transaction would double the write units, and any ack could cancel it.
 
 // ownsChains reports whether the group makes all claims of its subscription, so that it seldom loses a chain to another process.
-func (g *claimGroup) ownsChains() bool { return g.chainsBacklogs() && g.sub.Policy().Dispatched }
+func (g *claimGroup) ownsChains() bool { return g.sorts() && g.sub.Policy().Dispatched }
 
 // chainWrite is the write of the plans that one visit has staged.
 type chainWrite struct {

@@ -175,6 +175,7 @@ func TestFIFOClaimMovesABlockedBacklog(t *testing.T) {
 		}
 		for range 3 * tenants {
 			consumetest.WantOffsets(t, "while all groups are in flight", receive())
+			b.Advance(200 * time.Millisecond)
 		}
 		b.Advance(time.Second)
 		b.WantOps("poll", "get cursor 1, get head 1, query due 1", func() { receive() })

@@ -9,19 +9,20 @@
 //
 // Start with claim.go and ack.go, which each list one path from the exported method down to the store write. The other
 // claim_*.go and ack_*.go files hold the steps and special cases of those paths. Both build on packages cursors
-// (cursor records and scans), logview (refs and bodies) and move (dead letters).
+// (cursor records and scans), logview (refs and bodies) and move (dead letters). Package claimplan decides what a claim takes from a record.
 //
 // One loop writes acks, releases and extensions, and handles their conflicts and unknown outcomes (ack_write.go). Whatever
 // must take effect together with an ack, such as a result, a count or a forwarded message, comes from a Supplier
-// (ack_supplier.go). The package knows a subscription's trigger and completion topic only as its record.Policy.
+// (ack_supplier.go). If the subscription tracks keys, a request's records of one cursor share those writes and their
+// transaction. The package knows a subscription's trigger and completion topic only as its record.Policy.
 //
 // An optional feature of a claim belongs to one of four questions:
-//   - Which messages may be delivered now? claim_admission.go adds rules to the scan, which knows only the interface
+//   - Which messages may be delivered now? Package claimplan adds rules to the scan, which knows only the interface
 //     cursors.Admission. A rate limit of the whole subscription just lowers the budget (claim_rate.go).
 //   - Which segments may be read? claim_segments.go.
 //   - Who writes the update, and when? See "Ways to the store" below.
 //   - Does the request respond, or wait? longpoll.go, and claim_contention.go after conflicts on DynamoDB.
-//   - How do many processes share one backlog? claim_distribution.go and claim_distributed.go.
+//   - How do many processes share one backlog? claim_distribution.go and claim_distributed.go, and claim_sort.go if it has keys.
 //
 // Invariants:
 //   - No message is in two live claims of one subscription.
@@ -42,9 +43,6 @@
 //
 // claim_seek.go holds claims during a seek, and counts the claims that it has kept against their keys.
 //
-// Pitfall: with ordering by key, the messages of a key that a plan selects must always be that key's first unfinished
-// ones. The conditional update does not detect a message that was left out.
-//
 // # Ways to the store
 //
 // A cursor record takes one update at a time, and each update costs a sync or a paid request. Requests therefore share
@@ -63,7 +61,7 @@
 //     dispatchers are not forwarded.
 //
 // The ways differ in who waits and who writes, but not in the rules of delivery. Every claim is planned by
-// claimPass.plan, coalesced and paced claims both go through claimTogether, and paced and piggybacked acks are both
+// claimplan.Make, coalesced and paced claims both go through claimTogether, and paced and piggybacked acks are both
 // planned by planAcks. A receipt that a shared update does not cover becomes a coalesced ack, and after a failed
 // handoff the poll claims for itself. After a failed call to an owner, the request takes one of the other ways.
 //

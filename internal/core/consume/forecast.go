@@ -146,7 +146,7 @@ func (c *claimPass) isBlocked(ctx context.Context, turn *segmentTurn, unfinished
 			return true, nil
 		}
 	}
-	p, err := c.plan(ctx, turn.attemptOnFirstRecord(), turn.first, c.Budget)
+	p, err := c.plan(ctx, turn.attemptOnFirstRecord(), turn.first, c.MessagesLeft)
 	if err != nil {
 		return false, err
 	}

@@ -63,7 +63,7 @@ func (p *longPoll) runAtOwner(ctx context.Context) (_ Claimed, done bool, err er
 		pass := p.newPass()
 		for _, c := range reply.Claims {
 			pass.claims = append(pass.claims, plannedClaim{
-				m: p.m, sub: p.sub, seg: c.Segment, claim: c.Claim, runs: c.Runs, revertTo: c.RevertTo, revertExceptions: c.RevertExceptions,
+				m: p.m, sub: p.sub, seg: c.Segment, Claim: c.Claim, Runs: c.Runs, RevertTo: c.RevertTo, RevertExceptions: c.RevertExceptions,
 				progress: c.Progress,
 			})
 		}

@@ -171,10 +171,10 @@ func (s *Service) encodeClaims(reply *claimReply, claims []plannedClaim) ([]byte
 	attached, bytesLeft := make(map[logview.BatchLocation]bool), int64(maxAttachedBytes)
 	for _, pc := range claims {
 		reply.Claims = append(reply.Claims, peerClaim{
-			Segment: pc.seg, Claim: pc.claim, Runs: pc.runs, RevertTo: pc.revertTo, RevertExceptions: pc.revertExceptions,
+			Segment: pc.seg, Claim: pc.Claim, Runs: pc.Runs, RevertTo: pc.RevertTo, RevertExceptions: pc.RevertExceptions,
 			Progress: pc.progress,
 		})
-		for _, run := range pc.runs {
+		for _, run := range pc.Runs {
 			ref, limit := run.Loc.Ref, min(bytesLeft, max(smallBatchBytes, maxAttachedRatio*run.Bytes))
 			data, cached := s.Log.Cached(ref)
 			if !cached || ref.Len > limit || attached[logview.LocationOf(ref)] {

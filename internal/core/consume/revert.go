@@ -119,44 +119,19 @@ type claimRevert struct {
 	seg     queue.SegmentID
 	claim   queue.ClaimID
 	retries []record.Retry
-	// leaf is plannedClaim.leaf.
+	// leaf is claimplan.NewClaim.Leaf.
 	leaf string
 	// unconfirmed, unless nil, is an update of the write that creates the claim, whose outcome is unknown.
 	unconfirmed *record.ClaimUpdate
 }
 
 func newClaimRevert(pc *plannedClaim, retries []record.Retry) *claimRevert {
-	return &claimRevert{sub: refTo(pc.m, pc.sub), seg: pc.seg.ID, claim: pc.claim.ID, retries: retries, leaf: pc.leaf}
-}
-
-// previousState returns the retries that undo the whole claim.
-func (pc *plannedClaim) previousState() (retries []record.Retry) {
-	for _, part := range pc.claim.Parts {
-		retries = append(retries, pc.retriesFor(part.OffsetRange)...)
-	}
-	return retries
-}
-
-// retriesFor returns the retries that a range of the claim's messages were before the claim, in offset order.
-func (pc *plannedClaim) retriesFor(r record.OffsetRange) (retries []record.Retry) {
-	add := func(retry record.Retry, end queue.Offset) {
-		end = min(end, r.Hi)
-		if r.Lo < end {
-			retry.OffsetRange = record.OffsetRange{Lo: r.Lo, Hi: end}
-			retries, r.Lo = append(retries, retry), end
-		}
-	}
-	for _, exception := range pc.revertExceptions { // they are ascending
-		add(pc.revertTo, exception.Lo)
-		add(exception, exception.Hi)
-	}
-	add(pc.revertTo, r.Hi)
-	return retries
+	return &claimRevert{sub: refTo(pc.m, pc.sub), seg: pc.seg.ID, claim: pc.Claim.ID, retries: retries, leaf: pc.Leaf}
 }
 
 // revertClaims reverts whole claims that have been written.
 func (s *Service) revertClaims(ctx context.Context, claims []plannedClaim) {
-	parallel.For(len(claims), func(i int) { s.revertMessages(ctx, &claims[i], claims[i].previousState()) })
+	parallel.For(len(claims), func(i int) { s.revertMessages(ctx, &claims[i], claims[i].PreviousState()) })
 }
 
 // revertMessages turns some messages of a claim that has been written into the given retries.
@@ -173,7 +148,7 @@ func (s *Service) revertMessages(ctx context.Context, pc *plannedClaim, retries 
 func (p *plan) revertUnconfirmed(ctx context.Context, claims []plannedClaim) {
 	update := p.update // a copy, so that the queue does not retain the plan
 	for i := range claims {
-		r := newClaimRevert(&claims[i], claims[i].previousState())
+		r := newClaimRevert(&claims[i], claims[i].PreviousState())
 		r.unconfirmed = &update
 		p.s.queueRevert(ctx, r, maxWriteDelay, nil)
 	}
@@ -373,7 +348,7 @@ func (r *callRevert) search(ctx context.Context, s *Service, m *catalog.Map, sub
 		var lost []plannedClaim
 		for _, claim := range claims {
 			retry := record.Retry{Attempts: claim.Attempt - 1, NotBefore: now, Reason: claim.Reason, FirstDelivered: claim.FirstDelivered}
-			lost = append(lost, plannedClaim{m: m, sub: sub, seg: segs[i], claim: claim, revertTo: retry})
+			lost = append(lost, plannedClaim{m: m, sub: sub, seg: segs[i], Claim: claim, RevertTo: retry})
 		}
 		s.revertClaims(ctx, lost)
 	})

@@ -201,6 +201,7 @@ type process struct {
 // New returns a Service.
 func New(d Deps) *Service {
 	d.MaxInlineBytes = cmp.Or(d.MaxInlineBytes, queue.MaxClaimBytes)
+	largeRecords := d.MaxCursorBytes == 0 && !d.TuneForDynamoDB
 	if d.Repeatable {
 		d.MaxCursorBytes = cmp.Or(d.MaxCursorBytes, repeatableCursorBytes)
 	}
@@ -224,7 +225,7 @@ func New(d Deps) *Service {
 	})
 	store := cursors.New(cursors.Deps{
 		Meta: d.Meta, Locker: d.Locker, Views: views, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, MaxCursorBytes: d.MaxCursorBytes,
-		TuneForDynamoDB: d.TuneForDynamoDB,
+		LargeRecords: largeRecords, TuneForDynamoDB: d.TuneForDynamoDB,
 	})
 	p := &process{
 		Deps:      d,

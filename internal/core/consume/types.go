@@ -3,6 +3,7 @@ package consume
 import (
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/claimplan"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -106,3 +107,15 @@ type ReleaseOptions struct {
 	// DeadLetter moves the messages to the dead-letter topic now.
 	DeadLetter bool
 }
+
+type (
+	// Selector restricts the messages of a trigger's claim.
+	Selector = claimplan.Selector
+	// Span is a range of messages for a Selector.
+	Span = claimplan.Span
+	// HandOver is an option of a ClaimRequest that its plans apply.
+	HandOver = claimplan.HandOver
+)
+
+// KeyHash identifies a key in a Selector. It is 0 for a message without a key, and stable enough to be stored.
+func KeyHash(key []byte) uint64 { return uint64(logview.HashKey(key)) }

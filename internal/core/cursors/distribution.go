@@ -32,7 +32,8 @@ func DistributionOf(first *record.Cursor, now queue.Millis) record.DistributionS
 		return 0
 	}
 	d := first.Leaves.Distribution
-	if age := now.Sub(d.At).Abs(); age >= DistributionTime || d.State != record.DistributionWritten && age >= DistributionLease {
+	continues := d.State == record.DistributionWritten || d.State == record.DistributionSorting
+	if age := now.Sub(d.At).Abs(); age >= DistributionTime || !continues && age >= DistributionLease {
 		return 0
 	}
 	return d.State
@@ -84,7 +85,7 @@ type DistributionPlan struct {
 	PerLeaf int
 }
 
-// Distribute moves messages to new leaves, in one transaction, and returns the first record afterwards.
+// Distribute moves messages to new leaves, in one transaction, and returns the first record afterwards. With keys, use a Sort.
 func (s *Store) Distribute(ctx context.Context, sub *record.Subscription, p DistributionPlan) (*record.Cursor, error) {
 	d, update := record.Distribution{State: record.DistributionWritten, At: s.Clock.Millis()}, p.Update
 	var moved []record.OffsetRange
@@ -109,11 +110,7 @@ func (s *Store) Distribute(ctx context.Context, sub *record.Subscription, p Dist
 	}
 	ofFirst.Split.Distribution, ofFirst.ClaimedAt = d, d.At
 	for _, leaf := range leaves {
-		leaf.Leaves.Distribution = d
-		if p.Source.Leaf == "" {
-			leaf.Leaf += string(record.ShardAt(leaf.LeafRange().Lo))
-		}
-		ofFirst.LeafClaims += uint64(CountDistributed(leaf)) // in advance, so that their claims need not update the first record
+		ofFirst.LeafClaims += markDistributed(leaf, d, p.Source.Leaf == "")
 	}
 	ops[0] = ofFirst
 	results, err := s.Meta.Transact(ctx, append(ops, s.putLeaves(sub, leaves, nil)...))
@@ -123,11 +120,18 @@ func (s *Store) Distribute(ctx context.Context, sub *record.Subscription, p Dist
 	return After(results[0], nil)
 }
 
+// markDistributed completes a new leaf of a distribution. It returns what to add to the first record's LeafClaims in advance, so that
+// the leaf's claims need not update that record.
+func markDistributed(leaf *record.Cursor, d record.Distribution, inShard bool) uint64 {
+	leaf.Leaves.Distribution = d
+	if inShard {
+		leaf.Leaf += string(record.ShardAt(leaf.LeafRange().Lo))
+	}
+	return uint64(CountDistributed(leaf))
+}
+
 // splitIntoShares plans a split that gives each share of the messages a leaf.
 func (s *Store) splitIntoShares(sub *record.Subscription, cur *record.Cursor, shares [][]record.OffsetRange) (record.ClaimUpdate, []*record.Cursor) {
-	if sub.OrderedByKey() {
-		return cur.SplitShares(shares)
-	}
 	cuts := make([]queue.Offset, len(shares))
 	for i, share := range shares {
 		cuts[i] = share[len(share)-1].Hi

@@ -50,9 +50,9 @@
 // same message, and only one of their updates succeeds. Ordering therefore needs no lock. Keys are compared by their hashes, so a
 // collision can delay messages, but cannot reorder them.
 //
-// With max_in_flight_per_key at N, a message is claimable if fewer than N earlier messages of its key are unfinished. That number
-// never rises, so a claim that counts from stale records takes too few messages at worst. A limit that is added later does not
-// move the existing leaves, whose messages count only against others in the same leaf.
+// A message is admitted if fewer than N earlier messages of its key are unfinished, where N is max_in_flight_per_key, or 1 for ordering. That
+// number never rises, so a claim that counts from stale records takes too few messages at worst, and an admitted message needs no further
+// check. A limit that is added later does not move the existing leaves, whose messages count only against others in the same leaf.
 //
 // Rejected alternatives:
 //   - Storing the keys' slots in the cursor. Every claim would write some bytes for each message, and keys that share a slot
@@ -60,14 +60,30 @@
 //   - Claiming whole ranges of slots, like the partitions of other systems. One slow key would block its whole range.
 //   - Counting only the messages in flight against the limit. Every claim would have to be conditional on all records of the key.
 //
-// # Chains
+// # Where the messages of a key wait
 //
-// A claim should not scan every message that waits for its key. So if a subscription tracks keys, a split moves the keys with the
-// most messages to leaves of their own. The leaves of one key are its chain, which is claimed from its first leaf on. A
-// record.ChainMark blocks the key's later messages in the first record.
+// Most keys have room, or will in a moment, so their messages should cost what messages without a key do. Only a key that stays blocked
+// gets records of its own. A key's unfinished messages are in these places, the oldest first:
 //
-// A chain for every key would take three records for each, even if no key repeats. A second cursor that scans the log for one key
-// would write nothing for waiting messages, but would have to read everything between the messages of a rare key.
+//   - Its chain: leaves that hold only this key, and are claimed from the first one on. A record.ChainMark blocks the key's later messages
+//     in the first record. Chains take turns through the index by due time. A chain costs several writes for each message, but no claim
+//     has to scan what waits in it.
+//   - Shared leaves, on DynamoDB only. They hold admitted messages of many keys, so claims and acks treat them like any other leaf (shared.go).
+//     Scans of the first record count their keys.
+//   - The first record, as skipped runs. Every scan passes them again.
+//
+// On a server, an update costs about the same whatever its size. The first record therefore holds up to largeRecordBytes, and most loads
+// never get a leaf. A split moves the keys with the most messages to chains (split_keys.go), as it does with a key that floods a fair subscription.
+//
+// On DynamoDB, an update pays for each KB, and many processes compete for the first record. So running messages spill to shared leaves, and
+// the driver packs a skipped run into about two bytes. If scans still conflict or find mostly blocked messages, one claim takes a lease and sorts for all
+// (sort.go): it admits what it can to shared leaves, and moves the keys that stay blocked to chains (sort_chains.go). Each sort may run
+// in another process, so it stores the keys that it has read (key_lists.go).
+//
+// Rejected alternatives:
+//   - A chain for every key in flight. It takes three records for each, even if no key repeats, and all share one partition key.
+//   - A second cursor that scans the log for one key. It would write nothing for waiting messages, but would have to read everything
+//     between the messages of a rare key.
 //
 // # Key hashes in refs
 //

@@ -1,10 +1,13 @@
 package cursors
 
 import (
+	"context"
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -23,8 +26,89 @@ func RedeliveriesDue(sub *record.Subscription, leaf *record.Cursor) queue.Millis
 	return rest.Due(sub)
 }
 
-// MinFlood is the smallest number of messages with which a key floods a fair subscription.
+// MinFlood is the smallest number of messages with which a key floods a fair subscription. A key with fewer only waits for its turn.
 const MinFlood = 20
+
+// AfterDeferredLeaves returns the sort key that follows the LeafDue records of deferred messages, which are due at time 1.
+func AfterDeferredLeaves() string { return (&record.LeafDue{At: 2}).Key().SK }
+
+// PassedOver returns the runs of a record that are due and have neither failed nor been postponed, in offset order.
+func PassedOver(cur *record.Cursor, now queue.Millis) (runs []record.OffsetRange) {
+	for _, r := range cur.Retries {
+		if r.Attempts == 0 && r.NotBefore <= now && r.Reason == "" {
+			runs = append(runs, r.OffsetRange)
+		}
+	}
+	return runs
+}
+
+// QueueBeforeFloods gives the messages in passed, which u defers, a due time. Without one, a key's second message could move to a leaf behind
+// another key's whole backlog.
+func QueueBeforeFloods(u *record.ClaimUpdate, passed []record.OffsetRange, now queue.Millis) {
+	var retries []record.Retry
+	for _, r := range u.AddRetries {
+		offsets := []record.OffsetRange{r.OffsetRange}
+		retries = append(retries, RetriesFor(rangeset.Subtract(offsets, passed), r)...)
+		retries = append(retries, RetriesFor(rangeset.Intersect(offsets, passed), record.Retry{NotBefore: now})...)
+	}
+	u.AddRetries = retries
+}
+
+// HasQueueBeforeFloods reports whether so many messages go before a cursor's deferred ones that QueueBeforeFloods must add no more. A key that
+// keeps sending would otherwise build its backlog there, without ever counting as a flood.
+func (s *Store) HasQueueBeforeFloods(ctx context.Context, first *record.Cursor, now queue.Millis) (bool, error) {
+	const maxDueLeaves = 4
+	queued := 0
+	for _, r := range first.Retries {
+		if r.NotBefore <= now && !IsDeferred(r) {
+			queued += r.Len()
+		}
+	}
+	if queued >= MaxWaiting || first.Leaves.End == 0 {
+		return queued >= MaxWaiting, nil
+	}
+	q := record.LeavesDue(first.Subscription, first.Segment)
+	q.From, q.To, q.Limit, q.IncludeDamaged = AfterDeferredLeaves(), (&record.LeafDue{At: now + 1}).Key().SK, maxDueLeaves, true
+	page, err := s.Meta.Query(ctx, q)
+	return err == nil && len(page.Items) == maxDueLeaves, err
+}
+
+// FirstDeferred returns the oldest run of deferred messages in a cursor without chains, or an empty range.
+func (s *Store) FirstDeferred(ctx context.Context, first *record.Cursor) (none record.OffsetRange, _ error) {
+	retries := first.Retries
+	if first.Leaves.End != 0 {
+		q := record.LeavesDue(first.Subscription, first.Segment)
+		q.To, q.Limit, q.IncludeDamaged = AfterDeferredLeaves(), 1, true
+		for due, err := range meta.Records[*record.LeafDue](ctx, s.Meta, q) {
+			if err != nil {
+				return none, err
+			}
+			leaf, err := s.QueryLeaf(ctx, due.First())
+			if err != nil {
+				return none, err
+			}
+			if leaf != nil && slices.ContainsFunc(leaf.Retries, IsDeferred) {
+				retries = leaf.Retries
+				break
+			}
+		}
+	}
+	if i := slices.IndexFunc(retries, IsDeferred); i >= 0 {
+		return retries[i].OffsetRange, nil
+	}
+	return none, nil
+}
+
+// FirstKeys returns the keys of the first messages of r: at most limit, and only up to the first one that is missing.
+func (sc *Scanner) FirstKeys(ctx context.Context, r record.OffsetRange, limit int) (all []logview.KeyHash, err error) {
+	r.Hi = min(r.Hi, r.Lo+queue.Offset(limit))
+	err = sc.EachKey(ctx, []record.OffsetRange{r}, func(first queue.Offset, keys []logview.KeyHash) {
+		if first == r.Lo+queue.Offset(len(all)) {
+			all = append(all, keys...)
+		}
+	})
+	return all, err
+}
 
 // firstTurn returns the time for the LeafDue of a new leaf. The chains that one split of a FIFO queue's cursor creates
 // are due a millisecond apart, so that they take their first turns by age and not by the hash of their keys.

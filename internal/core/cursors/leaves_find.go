@@ -26,7 +26,7 @@ type LeafSearch struct {
 func (s *Store) FindLeaf(
 	ctx context.Context, g LeafSearch, r record.OffsetRange, leaves record.Leaves,
 ) (_ *record.Cursor, covered []record.OffsetRange, _ error) {
-	if MayHaveShards(g.Subscription, leaves) {
+	if leaves.Sharded() {
 		if leaf, err := s.GuessLeaf(ctx, g, r.Lo); err != nil || leaf != nil {
 			return leaf, g.coveredBy(leaf, r.Lo), err
 		}
@@ -55,12 +55,6 @@ func (s *Store) FindLeaf(
 	return nil, []record.OffsetRange{done}, nil
 }
 
-// MayHaveShards reports whether a cursor may have distributed leaves. l is that of its first record. An unordered subscription that has
-// always tracked keys uses only the lease of distributions.
-func MayHaveShards(sub *record.Subscription, l record.Leaves) bool {
-	return l.Sharded() && (!sub.TracksKeys() || sub.OrderedByKey() || sub.MixesLeaves())
-}
-
 // coveredBy returns the offsets for which a search for off has found the leaf.
 func (g LeafSearch) coveredBy(leaf *record.Cursor, off queue.Offset) []record.OffsetRange {
 	if leaf == nil || g.Subscription.TracksKeys() {
@@ -69,13 +63,13 @@ func (g LeafSearch) coveredBy(leaf *record.Cursor, off queue.Offset) []record.Of
 	return []record.OffsetRange{{Lo: off, Hi: leaf.LeafRange().Hi}}
 }
 
-// GuessLeaf looks for an unfinished message in the two shards where a distribution usually puts it. A nil result proves nothing.
+// GuessLeaf looks for an unfinished message in the shards where a distribution usually puts it. A nil result proves nothing.
 func (s *Store) GuessLeaf(ctx context.Context, g LeafSearch, off queue.Offset) (*record.Cursor, error) {
-	q := record.LeafOf(g.Subscription.ID, g.Segment.ID, "", off)
-	if g.Subscription.OrderedByKey() {
-		q.Limit = leavesPerLookup // they may overlap
+	q, starts := record.LeafOf(g.Subscription.ID, g.Segment.ID, "", off), []queue.Offset{off, off - min(off, record.ShardStripe)}
+	if g.Subscription.TracksKeys() { // shared leaves may overlap, and are likely to be in any shard if they do
+		q.Limit, starts = leavesPerLookup, starts[:1]
 	}
-	for _, start := range []queue.Offset{off, off - min(off, record.ShardStripe)} {
+	for _, start := range starts {
 		page, err := s.Meta.Query(ctx, record.ShardAt(start).Of(q))
 		if err != nil {
 			return nil, err
@@ -100,20 +94,20 @@ func (s *Store) findLeafByKey(
 ) (*record.Cursor, []record.OffsetRange, error) {
 	off := r.Lo
 	message := []record.OffsetRange{{Lo: off, Hi: off + 1}}
+	if MayHaveSharedLeaves(g.Subscription, leaves) {
+		for leaf, err := range s.SharedLeavesUpTo(ctx, g, off, leaves) {
+			if err != nil || isUnfinishedIn(leaf, off) {
+				return leaf, g.coveredBy(leaf, off), err
+			}
+		}
+	}
 	key, err := s.keyAt(ctx, g, off)
 	if err != nil {
 		return nil, message, err
 	}
-	inChain := record.LeafOf(g.Subscription.ID, g.Segment.ID, ChainOf(key, off), off)
-	leaf, err := s.QueryLeaf(ctx, inChain)
-	switch {
-	case err != nil, leaf != nil && leaf.LeafRange().Hi > off:
-	case HasDistributedKeys(g.Subscription, leaves):
-		if leaf, err = s.findDistributed(ctx, g, off, leaves); err == nil && leaf == nil {
-			leaf, err = s.QueryLeaf(ctx, inChain) // the message may have just moved there
-		}
-	case g.Subscription.MixesLeaves():
-		leaf, err = s.QueryLeafIn(ctx, leaves, record.LeafOf(g.Subscription.ID, g.Segment.ID, "", off))
+	leaf, err := s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, ChainOf(key, off), off))
+	if err == nil && (leaf == nil || leaf.LeafRange().Hi <= off) && g.Subscription.MixesLeaves() && !leaves.Distributed() {
+		leaf, err = s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, "", off))
 	}
 	switch {
 	case err != nil:
@@ -217,7 +211,7 @@ func KeptAfterSplit(sub *record.Subscription, leaf *record.Cursor) []record.Offs
 	switch {
 	case leaf == nil:
 		return nil
-	case sub.OrderedByKey() && leaf.Chain() == "": // any of its messages can move to a chain
+	case sub.TracksKeys() && leaf.Chain() == "": // any of its messages can move to a chain
 		return UnfinishedIn(leaf)
 	}
 	return []record.OffsetRange{leaf.LeafRange()}

@@ -125,6 +125,8 @@ type Scanner struct {
 	readAhead int
 	// indexesAhead is the current read-ahead of readUpcomingIndexes, in batches.
 	indexesAhead int
+	// chargedRef is the last ref that a sequential scan has charged in full. Its waiting messages lie in many ranges.
+	chargedRef *record.Ref
 	// indexWave has the offsets of the refs that KeysWithIndex read last.
 	indexWave record.OffsetRange
 
@@ -240,7 +242,11 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 	}
 	// The index is needed only if the ref's messages may have to be handled differently from each other.
 	var entries []logview.IndexEntry
-	perMessage := filtering || loc.Ref.Count > 1 && (loc.Ref.PartlyExpired(sc.Now) || sc.LimitsBytes && loc.Ref.Bytes > sc.bytesFor(sel))
+	bytes := loc.Ref.Bytes // unless perMessage, charged once for everything selected from the ref
+	if sc.chargedRef == loc.Ref {
+		bytes = 0
+	}
+	perMessage := filtering || loc.Ref.Count > 1 && (loc.Ref.PartlyExpired(sc.Now) || sc.LimitsBytes && bytes > sc.bytesFor(sel))
 	if perMessage {
 		sc.readUpcomingIndexes(ctx, loc)
 		if entries, err = sc.View.IndexEntries(ctx, loc, inRef); err != nil {
@@ -252,7 +258,6 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 		return r.Lo, err
 	}
 
-	bytes := loc.Ref.Bytes // unless perMessage, charged once for everything selected from the ref
 	off, cancelled := inRef.Lo, sc.View.CancelledIn(inRef)
 	for off < inRef.Hi && !sc.Finished() {
 		if len(cancelled) > 0 && cancelled[0].Lo <= off {
@@ -292,6 +297,9 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 		} else if selected, passed, err := sc.offer(ctx, sel, picked, keys[i:]); !passed {
 			return off, err
 		} else if selected {
+			if bytes == loc.Ref.Bytes && sc.Detail == Sequential {
+				sc.chargedRef = loc.Ref
+			}
 			bytes = 0
 		} else {
 			picked.Hi = sc.afterSkip(sel, off, r.Hi)

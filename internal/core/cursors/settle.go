@@ -31,11 +31,11 @@ type Settlement struct {
 	Update meta.Op
 	// Read is the record as the caller has read it, and may be stale. It is required for a leaf.
 	Read *record.Cursor
-	// Ops are further writes that take effect atomically with Update. They must be unconditional.
-	Ops []meta.Op
 	// Commit, unless nil, writes ops in one transaction with any of the caller's own, and returns the result of the first, which is
 	// Update. The others are unconditional. They leave nothing to repair, so use Commit if no repeat would call RepairChains.
 	Commit func(ops []meta.Op) (meta.Result, error)
+	// Joint, unless nil, is the transaction that has Update. It excludes Commit.
+	Joint *Joint
 
 	// StartsChain is set if Read is known to be the first leaf of its chain. That can save a write.
 	StartsChain bool
@@ -43,6 +43,19 @@ type Settlement struct {
 	KeepsInFlight bool
 	// EmptyUntil is when the key of Read's chain gets its next rate limit token, or 0 unless it is known to have none.
 	EmptyUntil queue.Millis
+}
+
+// Joint is one transaction for all Settlements that point to it. If it fails, each of them gets its error.
+type Joint struct {
+	// Ops are further writes. They must be unconditional.
+	Ops []meta.Op
+	// Commit is like that of a Settlement, but ops begin with all updates, and it returns the result of each.
+	Commit func(ops []meta.Op) ([]meta.Result, error)
+}
+
+// HasCommit reports whether the caller writes the transaction.
+func (st *Settlement) HasCommit() bool {
+	return st.Commit != nil || st.Joint != nil && st.Joint.Commit != nil
 }
 
 // Settled is the result of a Settlement.
@@ -57,22 +70,27 @@ type Settled struct {
 // were waiting for them. Settle deletes a leaf whose messages are all done, and splits a record that has grown too large.
 func (s *Store) Settle(ctx context.Context, sub *record.Subscription, st Settlement) Settled {
 	w := s.planSettlement(sub, st)
-	s.writeAlone(ctx, sub, &w)
+	s.writeOne(ctx, sub, &w)
 	writes := []settlementWrite{w}
 	s.maintain(ctx, sub, writes)
 	return writes[0].Settled
 }
 
-// SettleAll is Settle for distinct records of one cursor. Their writes share transactions, unless Deps.TuneForDynamoDB is set.
+// SettleAll is Settle for distinct records of one cursor. Those without further writes share transactions, unless
+// Deps.TuneForDynamoDB is set. The Settlements of a Joint must be adjacent.
 func (s *Store) SettleAll(ctx context.Context, sub *record.Subscription, all []Settlement) []Settled {
 	writes := make([]settlementWrite, len(all))
-	var shared, alone []*settlementWrite
+	var shared []*settlementWrite
+	var separate [][]*settlementWrite
 	var groups [][]meta.Op
 	for i, st := range all {
 		writes[i] = s.planSettlement(sub, st)
-		if w := &writes[i]; s.TuneForDynamoDB || w.Commit != nil || len(w.Ops) > 0 {
-			alone = append(alone, w)
-		} else {
+		switch w := &writes[i]; {
+		case st.Joint != nil && i > 0 && st.Joint == all[i-1].Joint:
+			separate[len(separate)-1] = append(separate[len(separate)-1], w)
+		case s.TuneForDynamoDB || st.Commit != nil || st.Joint != nil:
+			separate = append(separate, []*settlementWrite{w})
+		default:
 			shared, groups = append(shared, w), append(groups, s.opsOf(w))
 		}
 	}
@@ -80,7 +98,7 @@ func (s *Store) SettleAll(ctx context.Context, sub *record.Subscription, all []S
 	for i, w := range shared {
 		w.setResult(results[i], errs[i])
 	}
-	parallel.For(len(alone), func(i int) { s.writeAlone(ctx, sub, alone[i]) })
+	parallel.For(len(separate), func(i int) { s.writeOne(ctx, sub, separate[i]...) })
 	s.maintain(ctx, sub, writes)
 
 	settled := make([]Settled, len(writes))
@@ -105,7 +123,7 @@ func (s *Store) planSettlement(sub *record.Subscription, st Settlement) settleme
 	case st.Read == nil || st.Read.Leaf == "":
 	case st.Read.Chain() == "":
 		w.indexedAt = earlierDue(sub, st.Read, st.Update)
-	case st.Commit != nil:
+	case st.HasCommit():
 		w.indexedAt = s.nextTurn(sub, 1) // early enough whatever else happens to the chain
 	case !s.TuneForDynamoDB: // the transaction saves a commit, unless a concurrent update changes the result
 		if after, err := Preview(st.Read, st.Update); err == nil && after.Due(sub) != 0 {
@@ -120,23 +138,42 @@ func (s *Store) planSettlement(sub *record.Subscription, st Settlement) settleme
 // opsOf returns the ops that have to be written atomically.
 func (s *Store) opsOf(w *settlementWrite) []meta.Op {
 	if w.indexedAt == 0 {
-		return append([]meta.Op{w.Update}, w.Ops...)
+		return []meta.Op{w.Update}
 	}
-	return append([]meta.Op{w.Update, s.PutLeafDue(w.Read, w.indexedAt)}, w.Ops...)
+	return []meta.Op{w.Update, s.PutLeafDue(w.Read, w.indexedAt)}
 }
 
-func (s *Store) writeAlone(ctx context.Context, sub *record.Subscription, w *settlementWrite) {
-	switch {
+// writeOne makes one write: that of a single settlement, or that of a Joint.
+func (s *Store) writeOne(ctx context.Context, sub *record.Subscription, writes ...*settlementWrite) {
+	switch w := writes[0]; {
+	case w.Joint != nil:
+		s.writeJoint(ctx, w.Joint, writes)
 	case w.Commit != nil:
 		w.setResult(w.Commit(s.opsOf(w)))
-	case len(w.Ops) > 0:
-		w.setResult(s.WriteAtomically(ctx, s.opsOf(w)))
 	case w.indexedAt == 0:
 		w.setResult(s.Meta.Apply(ctx, w.Update))
 	case w.Read.Shard() != "":
 		w.setResult(s.writeInShard(ctx, sub, w))
 	default:
 		w.setResult(s.WriteAtomically(ctx, s.opsOf(w)))
+	}
+}
+
+func (s *Store) writeJoint(ctx context.Context, joint *Joint, writes []*settlementWrite) {
+	groups := make([][]meta.Op, len(writes))
+	for i, w := range writes {
+		groups[i] = s.opsOf(w)
+	}
+	commit := joint.Commit
+	if commit == nil {
+		commit = func(ops []meta.Op) ([]meta.Result, error) { return s.transact(ctx, ops) }
+	}
+	results, err := commit(append(joinGroups(groups), joint.Ops...))
+	if err != nil {
+		results = make([]meta.Result, len(writes))
+	}
+	for i, w := range writes {
+		w.setResult(results[i], err)
 	}
 }
 
@@ -306,7 +343,7 @@ func (s *Store) maintain(ctx context.Context, sub *record.Subscription, writes [
 	if len(incomplete) > 0 {
 		err := s.writeIndex(ctx, sub, incomplete[0].After.Segment, entries, chains)
 		for _, w := range incomplete {
-			if w.Commit == nil || w.After.Chain() == "" { // otherwise the chain is due, and the next claim does the rest
+			if !w.HasCommit() || w.After.Chain() == "" { // otherwise the chain is due, and the next claim does the rest
 				w.Err = err
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -31,6 +32,9 @@ const (
 	// keyedSizeFactor is how many times larger a record may grow if the subscription tracks keys. Moving a key costs
 	// several writes, and a leaf's messages may take as many responses as there are messages.
 	keyedSizeFactor = 4
+	// largeRecordBytes replaces that size with Deps.LargeRecords. It holds 700 single claims or 1,300 skipped runs, and an update of such a
+	// record takes less time than one message through a chain.
+	largeRecordBytes = 48_000
 	// activeSizeFactor is how many times larger again it may grow before active keys move too.
 	activeSizeFactor = 8
 	// MaxClaimsPerRecord is how many claims of several messages a record holds before those are moved too.
@@ -45,6 +49,8 @@ type SplitOptions struct {
 	BacklogDeadline Deadline
 	// KeepsBacklog leaves a long backlog of many keys to MoveFront.
 	KeepsBacklog bool
+	// Contested says that a claim has had to leave messages behind for lack of room.
+	Contested bool
 	// KeepsActiveKeys moves only the keys that stay blocked or have many messages; see WaitsForActiveKeys.
 	KeepsActiveKeys bool
 	// Lost, unless nil, is called after a transaction that conflicted or was throttled, with about the write units that it would
@@ -67,17 +73,18 @@ func (s *Store) SplitFirstRecord(
 	if now < sub.ChainsFrom {
 		return first, now, nil
 	}
-	maxBytes := keyedSizeFactor * s.MaxCursorBytes
+	maxBytes, maxWaiting := s.keyedLimits(sub)
 	for range MaxAttempts {
 		before, reached := first, reachedPart(first)
-		waiting, blocked := countWaiting(reached)
+		waiting, blocked := CountWaiting(reached)
 		if blocked > MaxWaiting && o.BacklogDeadline.Passed() && MayHoldBacklog(first) && !sub.Policy().LongClaims {
 			break
 		}
 		sc := NewScanner(v, now, Budget{MessagesLeft: queue.MaxClaimMessages})
 		sc.Deadline = o.Deadline
-		floods := (sub.Fair || DistributionOf(first, now) == record.DistributionBegun) && waiting >= MinFlood
-		tooLarge := reached.EstimatedSize() > maxBytes || waiting > MaxWaiting || BlocksForJobs(sub, blocked)
+		minFlood := o.minFlood(first, waiting, maxWaiting > MaxWaiting)
+		floods := sub.Fair && waiting >= minFlood
+		tooLarge := s.sizeOf(reached) > maxBytes || waiting > maxWaiting || BlocksForJobs(sub, blocked)
 		if o.KeepsBacklog && (floods || tooLarge) {
 			if keeps, err := s.keepsBacklog(ctx, sub, sc, first); keeps || err != nil {
 				return first, now, err
@@ -86,19 +93,19 @@ func (s *Store) SplitFirstRecord(
 		var keys map[record.Chain][]record.OffsetRange
 		var err error
 		if floods {
-			keys, err = s.keysToMove(ctx, sc, reached, keyChoice{minWeight: MinFlood, maxKeys: maxNewChains})
+			keys, err = s.keysToMove(ctx, sc, reached, keyChoice{minWeight: minFlood})
 		}
 		if err == nil && len(keys) == 0 && tooLarge {
-			keepActive := o.KeepsActiveKeys && reached.EstimatedSize() <= activeSizeFactor*maxBytes
-			keys, err = s.keysToMove(ctx, sc, reached, keyChoice{minWeight: 1, maxKeys: maxNewChains, keepActive: keepActive})
+			keepActive := o.KeepsActiveKeys && s.sizeOf(reached) <= activeSizeFactor*maxBytes
+			keys, err = s.keysToMove(ctx, sc, reached, keyChoice{minWeight: 1, keepActive: keepActive})
 		}
 		if err == nil && len(keys) > 0 {
-			err = s.beginChains(ctx, sub, sc, first, keys)
+			err = s.beginChains(ctx, sub, v, first, keys)
 		}
 		if err != nil || len(keys) == 0 {
 			return first, now, err
 		}
-		update, leaves := before.SplitKeys(keys, maxBytes)
+		update, leaves := before.SplitKeys(keys, keyedSizeFactor*s.MaxCursorBytes)
 		var lost bool
 		first, lost = s.writeSplit(ctx, sub, before, update, leaves, o.EmptyUntil)
 		if lost && o.Lost != nil {
@@ -117,13 +124,49 @@ func (s *Store) SplitFirstRecord(
 	return first, now, nil
 }
 
+// minFlood returns how many waiting messages give a key of a fair subscription a chain, and so the turns of the index.
+func (o *SplitOptions) minFlood(first *record.Cursor, waiting int, largeRecord bool) int {
+	switch {
+	case !largeRecord:
+		return MinFlood
+	case o.Contested && (waiting > MaxWaiting || first.Leaves.End != 0): // the keys cannot take turns within the record
+		return max(MinFlood, waiting/20)
+	}
+	return max(rangesPerLeaf, waiting/4)
+}
+
+// keyedLimits returns the size, and the number of waiting messages, above which the keys of a first record move to chains. A key without
+// tokens gets one early, because the index then says when it has one again.
+func (s *Store) keyedLimits(sub *record.Subscription) (bytes, waiting int) {
+	bytes = keyedSizeFactor * s.MaxCursorBytes
+	if !s.LargeRecords || sub.RateLimitPerKey.IsSet() {
+		return bytes, MaxWaiting
+	}
+	return max(bytes, largeRecordBytes), MaxScanSkips
+}
+
+// sizeOf is the EstimatedSize of a first record, less what DynamoDB's driver saves by packing skipped runs.
+func (s *Store) sizeOf(first *record.Cursor) int {
+	const packedRunBytes = 2
+	size, runs := first.EstimatedSize(), 0
+	for i := 0; s.TuneForDynamoDB && i < len(first.Retries); i++ {
+		if IsDeferred(first.Retries[i]) {
+			runs++
+		}
+	}
+	return max(size-runs*(runBytes-packedRunBytes), runs*packedRunBytes)
+}
+
+// IsTooLarge reports whether the running messages of a first record should move to shared leaves.
+func (s *Store) IsTooLarge(first *record.Cursor) bool { return s.sizeOf(first) > s.MaxCursorBytes }
+
 // BlocksForJobs reports whether so many blocked messages wait for asynchronous jobs that they should move to chains now.
 func BlocksForJobs(sub *record.Subscription, blocked int) bool {
 	return sub.Policy().LongClaims && sub.TracksKeys() && blocked > maxWaitingForJobs
 }
 
-// countWaiting counts the messages in a record's retries, and those of them that were only skipped.
-func countWaiting(cur *record.Cursor) (waiting, blocked int) {
+// CountWaiting counts the messages in a record's retries, and those of them that were only skipped.
+func CountWaiting(cur *record.Cursor) (waiting, blocked int) {
 	for _, r := range cur.Retries {
 		waiting += r.Len()
 		if IsDeferred(r) {
@@ -136,7 +179,7 @@ func countWaiting(cur *record.Cursor) (waiting, blocked int) {
 // SplitByOffset splits a record that is too large, unless its messages belong in chains. It returns the record's new
 // state.
 func (s *Store) SplitByOffset(ctx context.Context, sub *record.Subscription, cur *record.Cursor) *record.Cursor {
-	if cur.EstimatedSize() <= s.MaxCursorBytes || sub.OrderedByKey() {
+	if cur.EstimatedSize() <= s.MaxCursorBytes || sub.OrderedByKey() || IsShared(sub, cur) {
 		return cur
 	}
 	limit := maxNewLeaves
@@ -148,16 +191,16 @@ func (s *Store) SplitByOffset(ctx context.Context, sub *record.Subscription, cur
 	return cur
 }
 
-// writeSplit writes the update of cur and its new leaves in one transaction. It returns the latest known state of the
+// writeSplit writes the update of cur, its new leaves and any more ops in one transaction. It returns the latest known state of the
 // record, whether or not the split took effect. lost is set after a conflict or throttling.
 func (s *Store) writeSplit(
 	ctx context.Context, sub *record.Subscription, cur *record.Cursor, update record.ClaimUpdate, leaves []*record.Cursor,
-	emptyUntil func(record.Chain) queue.Millis,
+	emptyUntil func(record.Chain) queue.Millis, more ...meta.Op,
 ) (_ *record.Cursor, lost bool) {
 	if len(leaves) == 0 {
 		return cur, false
 	}
-	results, err := s.Meta.Transact(ctx, append([]meta.Op{update}, s.putLeaves(sub, leaves, emptyUntil)...))
+	results, err := s.Meta.Transact(ctx, slices.Concat([]meta.Op{update}, more, s.putLeaves(sub, leaves, emptyUntil)))
 	failed, conditionFailed := meta.AsConditionFailed(err)
 	switch {
 	case err == nil:
@@ -184,8 +227,8 @@ func (s *Store) putLeaves(sub *record.Subscription, leaves []*record.Cursor, emp
 			continue // a chain needs only one LeafDue and one mark
 		}
 		due := s.firstTurn(sub, leaf, leaves)
-		if d := leaf.Leaves.Distribution; sub.OrderedByKey() && d.State != 0 {
-			due = d.At // the leaves of a distribution take one turn together
+		if IsShared(sub, leaf) { // those of one sort take one turn together
+			due = max(leaf.Due(sub), leaf.Leaves.Distribution.At)
 		}
 		if emptyUntil != nil {
 			due = max(due, emptyUntil(chain)) // a claim that came earlier would only write this time to the index
@@ -204,6 +247,10 @@ func (s *Store) putLeaves(sub *record.Subscription, leaves []*record.Cursor, emp
 
 // Outgrew reports whether an update has taken a record past its size limit, or past a further half of it. Many requests see a large
 // record, but few see that, so their splits do not conflict.
-func (s *Store) Outgrew(before, after *record.Cursor) bool {
-	return s.TuneForDynamoDB && 2*(after.EstimatedSize()-1)/s.MaxCursorBytes > max(1, 2*(before.EstimatedSize()-1)/s.MaxCursorBytes)
+func (s *Store) Outgrew(sub *record.Subscription, before, after *record.Cursor) bool {
+	size := (*record.Cursor).EstimatedSize
+	if sub.TracksKeys() {
+		size = s.sizeOf
+	}
+	return s.TuneForDynamoDB && 2*(size(after)-1)/s.MaxCursorBytes > max(1, 2*(size(before)-1)/s.MaxCursorBytes)
 }

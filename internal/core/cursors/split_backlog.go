@@ -29,7 +29,7 @@ func (s *Store) HasLongBacklog(first *record.Cursor) bool {
 	if s.TuneForDynamoDB || first.Leaf != "" {
 		return false
 	}
-	_, blocked := countWaiting(first)
+	_, blocked := CountWaiting(first)
 	return blocked > maxWindowRuns
 }
 
@@ -38,7 +38,7 @@ func (s *Store) HasLongBacklog(first *record.Cursor) bool {
 // A backlog that flows should be split as usual, so new messages count only if that split would be long. With ordering even a long one pays off,
 // because one claim takes a whole chain. Under a rate limit per key, a request claims in many small steps, and would split before each.
 func (s *Store) keepsBacklog(ctx context.Context, sub *record.Subscription, sc *Scanner, first *record.Cursor) (bool, error) {
-	_, blocked := countWaiting(first)
+	_, blocked := CountWaiting(first)
 	countsNew := sub.RateLimitPerKey.IsSet() || !sub.OrderedByKey() && first.EstimatedSize() > longSplitFactor*keyedSizeFactor*s.MaxCursorBytes
 	if blocked <= maxWindowRuns && !countsNew || !MayHoldBacklog(first) {
 		return false, nil
@@ -75,9 +75,10 @@ func (s *Store) keepsBacklog(ctx context.Context, sub *record.Subscription, sc *
 func (s *Store) MoveFront(
 	ctx context.Context, sub *record.Subscription, v *logview.View, first *record.Cursor, now queue.Millis, force bool, o SplitOptions,
 ) (*record.Cursor, error) {
-	reached, maxBytes := reachedPart(first), keyedSizeFactor*s.MaxCursorBytes
+	reached := reachedPart(first)
+	maxBytes, _ := s.keyedLimits(sub)
 	var choices []keyChoice
-	if waiting, _ := countWaiting(reached); sub.Fair && waiting >= MinFlood {
+	if waiting, _ := CountWaiting(reached); sub.Fair && waiting >= MinFlood {
 		choices = append(choices, keyChoice{minWeight: MinFlood})
 	}
 	if force || reached.EstimatedSize() > maxBytes {
@@ -97,16 +98,15 @@ func (s *Store) MoveFront(
 		return first, err
 	}
 	for _, choice := range choices {
-		choice.maxKeys = maxNewChains
 		keys, err := s.keysToMove(ctx, sc, reached, choice)
 		if err == nil && len(keys) > 0 {
-			err = s.beginChains(ctx, sub, sc, first, keys)
+			err = s.beginChains(ctx, sub, v, first, keys)
 		}
 		if err != nil {
 			return first, err
 		}
 		if len(keys) > 0 {
-			update, leaves := first.SplitKeys(keys, maxBytes)
+			update, leaves := first.SplitKeys(keys, keyedSizeFactor*s.MaxCursorBytes)
 			first, _ = s.writeSplit(ctx, sub, first, update, leaves, o.EmptyUntil)
 			break
 		}

@@ -48,11 +48,9 @@ func (k *keyShare) add(off queue.Offset, weight int) {
 
 // keyChoice says which keys a split moves.
 type keyChoice struct {
-	minWeight, maxKeys int
+	minWeight int
 	// keepActive moves only the keys that stay blocked or have many messages.
 	keepActive bool
-	// claimedFirst moves the keys in flight before the others, whatever their weight, and onlyClaimed moves no others.
-	claimedFirst, onlyClaimed bool
 	// until, unless 0, is the latest end of the window.
 	until queue.Offset
 }
@@ -60,32 +58,17 @@ type keyChoice struct {
 // keysToMove chooses the keys that take the most space in the window of cur, and returns their unfinished messages in that window
 // by chain. Those are the oldest of each key.
 func (s *Store) keysToMove(ctx context.Context, sc *Scanner, cur *record.Cursor, choice keyChoice) (map[record.Chain][]record.OffsetRange, error) {
-	var claimedAlone, claimedInRuns []record.OffsetRange
-	for _, claim := range cur.Claims {
-		for _, p := range claim.Parts {
-			if p.Len() == 1 {
-				claimedAlone = append(claimedAlone, p.OffsetRange)
-			} else {
-				claimedInRuns = append(claimedInRuns, p.OffsetRange)
-			}
-		}
-	}
 	// Each key that moves costs several writes, so large claims stay longer. There cannot be many of them.
-	crowded := choice.claimedFirst && len(cur.Claims) > 0 || len(cur.Claims) > max(MaxClaimsPerRecord, 32*cur.InFlight()/max(1, len(cur.Claims)))
-	if len(cur.Retries)+len(claimedAlone) == 0 && !crowded {
+	crowded := len(cur.Claims) > max(MaxClaimsPerRecord, 32*cur.InFlight()/max(1, len(cur.Claims)))
+	if alone, _ := claimedRanges(cur); len(cur.Retries)+len(alone) == 0 && !crowded {
 		return nil, nil // a claim of many messages takes little space per message
 	}
-
-	shares := make(keyShares)
-	end, err := shares.addWindow(ctx, sc, cur.Retries, cmp.Or(choice.until, queue.MaxOffset))
+	shares, err := sharesOf(ctx, sc, cur, cmp.Or(choice.until, queue.MaxOffset), maxWindowRuns)
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(shares.addClaimed(ctx, sc, claimedAlone, 1, end), shares.addClaimed(ctx, sc, claimedInRuns, 0, end)); err != nil {
-		return nil, err
-	}
 	keys := slices.DeleteFunc(slices.Collect(maps.Values(shares)), func(k *keyShare) bool {
-		return k.beyondWindow || choice.onlyClaimed && !k.claimed || k.weight < choice.minWeight && (k.weight > 0 || !crowded)
+		return k.weight < choice.minWeight && (k.weight > 0 || !crowded)
 	})
 	if choice.keepActive {
 		slices.SortFunc(keys, func(a, b *keyShare) int { return cmp.Compare(a.chain, b.chain) }) // so that the reads are reproducible
@@ -95,16 +78,15 @@ func (s *Store) keysToMove(ctx context.Context, sc *Scanner, cur *record.Cursor,
 	}
 	// Among equals the oldest go first. Keys that take turns in the log then move with their neighbours, which leaves few holes.
 	slices.SortFunc(keys, func(a, b *keyShare) int {
-		if choice.claimedFirst && a.claimed != b.claimed {
-			if a.claimed {
-				return -1
-			}
-			return 1
-		}
 		return cmp.Or(cmp.Compare(b.weight, a.weight), cmp.Compare(a.ranges[0].Lo, b.ranges[0].Lo))
 	})
+	return fitKeys(keys, maxNewChains), nil
+}
+
+// fitKeys returns the messages of as many of the first keys as fit into one transaction, but at most limit.
+func fitKeys(keys []*keyShare, limit int) map[record.Chain][]record.OffsetRange {
 	moved, records := make(map[record.Chain][]record.OffsetRange), 1
-	for _, k := range keys[:min(len(keys), choice.maxKeys)] {
+	for _, k := range keys[:min(len(keys), limit)] {
 		offsets := rangeset.Union(k.ranges)
 		records += 3 + len(offsets)/rangesPerLeaf
 		if len(moved) > 0 && records > maxNewRecords {
@@ -112,12 +94,38 @@ func (s *Store) keysToMove(ctx context.Context, sc *Scanner, cur *record.Cursor,
 		}
 		moved[record.ChainOf(k.chain)] = offsets
 	}
-	return moved, nil
+	return moved
 }
 
-// addWindow adds the oldest messages of retries, and returns the offset at which the window ends. The window also ends at until, and at
-// the scanner's deadline.
-func (all keyShares) addWindow(ctx context.Context, sc *Scanner, retries []record.Retry, until queue.Offset) (end queue.Offset, _ error) {
+// claimedRanges returns the messages that were claimed without their neighbours, and the others.
+func claimedRanges(cur *record.Cursor) (alone, inRuns []record.OffsetRange) {
+	for _, claim := range cur.Claims {
+		for _, p := range claim.Parts {
+			if p.Len() == 1 {
+				alone = append(alone, p.OffsetRange)
+			} else {
+				inRuns = append(inRuns, p.OffsetRange)
+			}
+		}
+	}
+	return alone, inRuns
+}
+
+// sharesOf returns the keys that can move out of a window of cur. The window ends at until, after maxRuns runs, or at the scanner's deadline.
+func sharesOf(ctx context.Context, sc *Scanner, cur *record.Cursor, until queue.Offset, maxRuns int) (keyShares, error) {
+	shares := make(keyShares)
+	end, err := shares.addWindow(ctx, sc, cur.Retries, until, maxRuns)
+	if err != nil {
+		return nil, err
+	}
+	alone, inRuns := claimedRanges(cur)
+	err = cmp.Or(shares.addClaimed(ctx, sc, alone, 1, end), shares.addClaimed(ctx, sc, inRuns, 0, end))
+	maps.DeleteFunc(shares, func(_ uint64, k *keyShare) bool { return k.beyondWindow })
+	return shares, err
+}
+
+// addWindow adds the oldest messages of retries, and returns the offset at which the window ends.
+func (all keyShares) addWindow(ctx context.Context, sc *Scanner, retries []record.Retry, until queue.Offset, maxRuns int) (end queue.Offset, _ error) {
 	ranges := make([]record.OffsetRange, len(retries))
 	for i := range retries {
 		ranges[i] = retries[i].OffsetRange
@@ -134,7 +142,7 @@ func (all keyShares) addWindow(ctx context.Context, sc *Scanner, retries []recor
 		for i, key := range keys {
 			off := first + queue.Offset(i)
 			if chain := ChainNumber(key, off); last == nil || chain != last.chain {
-				if runs >= maxWindowRuns {
+				if runs >= maxRuns {
 					end = off
 					return false
 				}

@@ -21,6 +21,8 @@ type Deps struct {
 
 	// MaxCursorBytes is the approximate size above which a cursor record is split.
 	MaxCursorBytes int
+	// LargeRecords says that an update costs about the same whatever the size of its record.
+	LargeRecords bool
 	// TuneForDynamoDB is the field of system.Profile, which lists its effects.
 	TuneForDynamoDB bool
 }

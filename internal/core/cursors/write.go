@@ -22,14 +22,20 @@ func (s *Store) WriteAll(ctx context.Context, ops []meta.Op) ([]meta.Result, []e
 
 // WriteAtomically writes ops, in a transaction if there are several, and returns the result of the first.
 func (s *Store) WriteAtomically(ctx context.Context, ops []meta.Op) (meta.Result, error) {
-	if len(ops) == 1 {
-		return s.Meta.Apply(ctx, ops[0])
-	}
-	results, err := s.Meta.Transact(ctx, ops)
+	results, err := s.transact(ctx, ops)
 	if err != nil {
 		return meta.Result{}, err
 	}
 	return results[0], nil
+}
+
+// transact spares a single op the cost of a transaction.
+func (s *Store) transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+	if len(ops) > 1 {
+		return s.Meta.Transact(ctx, ops)
+	}
+	result, err := s.Meta.Apply(ctx, ops[0])
+	return []meta.Result{result}, err
 }
 
 // writeGroups is WriteAll for groups of ops that are each atomic, and returns the result of each group's first op. The other ops
@@ -48,12 +54,13 @@ func (s *Store) writeGroups(ctx context.Context, groups [][]meta.Op) ([]meta.Res
 }
 
 func (s *Store) writeTogether(ctx context.Context, groups [][]meta.Op, results []meta.Result, errs []error) {
+	groups = slices.Clone(groups) // shrinks with pending
 	pending := make([]int, len(groups))
 	for i := range pending {
 		pending[i] = i
 	}
 	for conflicts := 0; !s.TuneForDynamoDB && len(pending) > 1 && conflicts < maxSharedConflicts; conflicts++ {
-		written, err := s.Meta.Transact(ctx, joinGroups(groups, pending))
+		written, err := s.Meta.Transact(ctx, joinGroups(groups))
 		failed, conflict := meta.AsConditionFailed(err)
 		if !conflict {
 			for i, group := range pending {
@@ -65,19 +72,19 @@ func (s *Store) writeTogether(ctx context.Context, groups [][]meta.Op, results [
 			return
 		}
 		errs[pending[failed.Index]] = err
-		pending = slices.Delete(pending, failed.Index, failed.Index+1)
+		groups, pending = slices.Delete(groups, failed.Index, failed.Index+1), slices.Delete(pending, failed.Index, failed.Index+1)
 	}
-	parallel.For(len(pending), func(i int) { results[pending[i]], errs[pending[i]] = s.WriteAtomically(ctx, groups[pending[i]]) })
+	parallel.For(len(pending), func(i int) { results[pending[i]], errs[pending[i]] = s.WriteAtomically(ctx, groups[i]) })
 }
 
-// joinGroups returns the first op of each selected group, followed by the other ops, each record's only once.
-func joinGroups(groups [][]meta.Op, selected []int) []meta.Op {
-	ops := make([]meta.Op, len(selected))
-	for i, group := range selected {
-		ops[i] = groups[group][0]
-		for _, op := range groups[group][1:] {
+// joinGroups returns the first op of each group, followed by the other ops, each record's only once.
+func joinGroups(groups [][]meta.Op) []meta.Op {
+	ops := make([]meta.Op, len(groups))
+	for i, group := range groups {
+		ops[i] = group[0]
+		for _, op := range group[1:] {
 			key := op.Target()
-			if !slices.ContainsFunc(ops[len(selected):], func(other meta.Op) bool { return other.Target() == key }) {
+			if !slices.ContainsFunc(ops[len(groups):], func(other meta.Op) bool { return other.Target() == key }) {
 				ops = append(ops, op)
 			}
 		}

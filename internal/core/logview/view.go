@@ -259,6 +259,13 @@ func (v *View) RefsAhead(ctx context.Context, off queue.Offset) []segment.Locate
 	return v.s.Log.PageRefsAhead(ctx, v.ID, off)
 }
 
+// CachePages prepares for a scan of some sorted ranges.
+func (v *View) CachePages(ctx context.Context, ranges []record.OffsetRange) {
+	if !v.NeedsHead {
+		v.s.Log.CachePagesOf(ctx, v.ID, ranges)
+	}
+}
+
 // CountFrom returns how many messages there are from off on, as far as the view has read. It is never negative.
 func (v *View) CountFrom(off queue.Offset) int {
 	end := off
@@ -341,6 +348,9 @@ func (s *Reader) ReadIndex(ctx context.Context, loc segment.Located) (_ *batch.I
 func (v *View) CachedKeys(dst []KeyHash, r record.OffsetRange) []KeyHash {
 	return v.s.keys.get(dst, v.ID, r)
 }
+
+// CacheKeys adds the keys of consecutive messages, which another process has read, to the cache.
+func (v *View) CacheKeys(first queue.Offset, keys []KeyHash) { v.s.keys.put(v.ID, first, keys) }
 
 // BatchIndex returns the index of a batch ref, or nil if it is permanently unreadable, and the ref's current location.
 func (v *View) BatchIndex(ctx context.Context, loc segment.Located) (*batch.Index, segment.Located, error) {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"iter"
 
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -170,6 +171,38 @@ func (l *Log) PageRefsAhead(ctx context.Context, id queue.SegmentID, first queue
 	}
 	refs, _ := l.PageRefs(ctx, id, first)
 	return refs
+}
+
+// CachePagesOf reads the pages that hold some sorted ranges with concurrent queries, for a caller that is about to scan them all. It leaves
+// a few pages to PageRefsAhead, and errors to PageRefs.
+func (l *Log) CachePagesOf(ctx context.Context, id queue.SegmentID, ranges []record.OffsetRange) {
+	const minQueries, maxQueries = 3, 64
+	end, now := l.TailFirst(id), l.readTime()
+	if !l.tuneForDynamoDB || len(ranges) < minQueries*pagesAhead || ranges[0].Lo >= end {
+		return
+	}
+	sample, _, err := l.page(ctx, id, ranges[0].Lo)
+	if err != nil {
+		return
+	}
+	stride, next := max(1, sample.Next()-sample.First)*pagesAhead, sample.Next()
+	var queries []meta.Range
+	for _, r := range ranges {
+		for off := max(r.Lo, next); off < min(r.Hi, end) && len(queries) < maxQueries; off = next {
+			if page, _ := l.cache.page(id, off, now); page != nil {
+				next = page.Next()
+				continue
+			}
+			// The query starts early enough for a page of the sample's size that begins before off.
+			q := record.PagesFrom(id, max(next, off-min(off, stride/pagesAhead)), 2*pagesAhead)
+			next = off + stride
+			q.To = record.PageKey(id, next).SK
+			queries = append(queries, q)
+		}
+	}
+	if len(queries) >= minQueries {
+		parallel.For(len(queries), func(i int) { _ = l.cachePages(ctx, queries[i]) })
+	}
 }
 
 // cachePages reads the pages of a query into the cache.

@@ -149,7 +149,7 @@ type stepWrites struct {
 }
 
 // Supply implements consume.Supplier. The batch has been encoded for the whole step, so a part of it is refused. Forward then continues
-// with fewer messages, until they are in one cursor record, done or lost.
+// with fewer messages, until they are in one transaction, done or lost.
 func (w *stepWrites) Supply(ctx context.Context, t *consume.Transaction) error {
 	s := w.step
 	if rangeset.Len(t.Offsets) < len(s.items) {

@@ -245,8 +245,9 @@ func TestKeyBlocked(t *testing.T) {
 
 func testKeyBlocked(f *fixture, wantLeaves bool) {
 	f.acceptLatency(24 * time.Hour)
-	f.send("poison", "poison", "other", "poison")
-	f.fail("no such customer")
+	f.send("poison")
+	f.fail("no such customer") // before the other key arrives, which a fair subscription would serve first
+	f.send("poison", "other", "poison")
 	f.Ack("orders", "worker", f.claim(10)...)
 	f.claim(10)
 	m := f.Topic("orders")

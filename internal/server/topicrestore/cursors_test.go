@@ -3,6 +3,7 @@ package topicrestore_test
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/store/cursorgroup"
@@ -42,23 +43,29 @@ func TestMemberOfACursorGroupReturnsAtItsPosition(t *testing.T) {
 }
 
 func TestDistributedMessagesReturn(t *testing.T) {
-	f := newFixture(t)
-	f.CreateTopic(topic, topics.Config{})
-	f.Subscribe(topic, "all", topics.SubscriptionConfig{})
-	f.send("m", 10)
-	m := f.Topic(topic)
-	distribution := record.Distribution{State: record.DistributionWritten, At: f.Millis()}
-	root := record.Cursor{Subscription: m.Subscriptions["all"].ID, Segment: m.Open[0].ID, Committed: 8, Next: 8}
-	leaf := root
-	root.Leaves = record.Leaves{Version: 1, End: 8, Distribution: distribution}
-	leaf.Leaf, leaf.Committed = fmt.Sprintf("%016x%s", 3, record.ShardAt(3)), 3
-	leaf.Retries = []record.Retry{{OffsetRange: record.OffsetRange{Lo: queue.Offset(3), Hi: 8}, NotBefore: distribution.At}}
-	f.PutRecord(&root)
-	f.PutRecord(&leaf)
-	f.PutRecord(record.NewLeafDue(&leaf, distribution.At))
-	f.lose()
+	for state, shard := range map[record.DistributionState]string{
+		record.DistributionWritten: string(record.ShardAt(3)), record.DistributionSorting: string(record.ShardAt(3)), record.DistributionUnsharded: "",
+	} {
+		t.Run(fmt.Sprint("state ", state), func(t *testing.T) {
+			f := newFixture(t)
+			f.CreateTopic(topic, topics.Config{})
+			f.Subscribe(topic, "all", topics.SubscriptionConfig{})
+			f.send("m", 10)
+			m, now := f.Topic(topic), f.Millis()
+			root := record.Cursor{Subscription: m.Subscriptions["all"].ID, Segment: m.Open[0].ID, Committed: 8, Next: 8}
+			leaf := root
+			root.Leaves = record.Leaves{Version: 1, End: 8, Distribution: record.Distribution{State: state, At: now}}
+			leaf.Leaf, leaf.Committed = fmt.Sprintf("%016x%s", 3, shard), 3
+			leaf.Retries = []record.Retry{{OffsetRange: record.OffsetRange{Lo: queue.Offset(3), Hi: 8}, NotBefore: now}}
+			f.PutRecord(&root)
+			f.PutRecord(&leaf)
+			f.PutRecord(record.NewLeafDue(&leaf, now))
+			f.PutRecord(&record.KeyList{Subscription: root.Subscription, Segment: root.Segment, Keys: []record.KeyHash{1}, Expires: now.Add(time.Hour)})
+			f.lose()
 
-	f.restore()
-	f.wantClean()
-	f.wantSameDeliveries("all", 7)
+			f.restore()
+			f.wantClean()
+			f.wantSameDeliveries("all", 7)
+		})
+	}
 }

@@ -88,6 +88,7 @@ const (
 	KindCancelMarks      Kind = 81
 	KindJobProgress      Kind = 82
 	KindUnlocatedJobs    Kind = 83
+	KindKeyList          Kind = 84
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -152,6 +153,7 @@ var kindNames = [...]string{
 	KindCancelMarks:      "cancel marks",
 	KindJobProgress:      "job progress",
 	KindUnlocatedJobs:    "unlocated jobs",
+	KindKeyList:          "key list",
 }
 
 // String returns the name of the kind.

@@ -18,7 +18,7 @@ func TestReceiveObeysRateLimits(t *testing.T) {
 	}{
 		"total":     {total, map[int]int{0: 3, 10: 1, 20: 1, 30: 1}},
 		"per group": {perGroup, map[int]int{0: 4, 100: 1, 200: 1}},
-		"both":      {total + "," + perGroup, map[int]int{0: 3, 10: 1, 100: 1, 200: 1}},
+		"both":      {total + "," + perGroup, map[int]int{0: 3, 10: 1, 110: 1, 210: 1}},
 	} {
 		for _, queueName := range []string{"q", "q.fifo"} {
 			t.Run(name+"/"+queueName, func(t *testing.T) {
@@ -31,8 +31,8 @@ func TestReceiveObeysRateLimits(t *testing.T) {
 					must(f.PurgeQueue(f.Context(), &sqs.PurgeQueueInput{QueueUrl: q}))
 					time.Sleep(time.Minute)
 
+					f.send(q, "b/1", "c/1", "d/1") // a standard queue would let these groups go first anyway
 					f.send(q, "a/1", "a/2", "a/3")
-					f.send(q, "b/1", "c/1", "d/1")
 					got, order := map[int]int{}, ""
 					for start := time.Now(); time.Since(start) < 4*time.Minute; {
 						for _, m := range f.receive(q, 10, func(in *sqs.ReceiveMessageInput) { in.WaitTimeSeconds = 7 }) {

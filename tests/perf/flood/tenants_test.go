@@ -117,6 +117,12 @@ func TestSteadySendsOfSlowJobs(t *testing.T) {
 	}
 }
 
+// Half of the handlers are idle, and hardly any tenant reaches its limit.
+func TestLimitIsCheapUnderLightLoad(t *testing.T) {
+	const load = "-job-queue -results -rate 20 -batch 1 -size 1000 -keys 250 -work 5s -workers 50 -handlers 4 -calm 0s -duration 120s -drain 10m -await-acks "
+	variantOf("harsh", seed.Value(t)).runSlowJobs(t, load+twoPerKey, 30)
+}
+
 // The successors of a split would wait for the backlog's keys, and every poll would read them.
 func TestSendsBehindABlockedBacklogCauseNoSplit(t *testing.T) {
 	r := variantOf("harsh", seed.Value(t)).runSlowJobs(t, slowBacklog+twoPerKey+busyTenants+"-backlog 2500 -rate 30 -duration 40s", 20)

@@ -351,6 +351,7 @@ func (f *damageFixture) fillWithEveryKind() (ofOrders []meta.Key) {
 		&record.ReaderGroup{Topic: topic, Name: "group"}, &record.ReaderMember{Topic: topic, Group: "group", ID: "member"},
 		&record.RateBuckets{RateShard: record.RateShard{Topic: topic, Subscription: "workers"}, Expires: far},
 		&record.Consumers{Subscription: sub, Expires: far}, &record.JobCounter{Round: sub},
+		&record.KeyList{Subscription: sub, Segment: segment, Keys: []record.KeyHash{1}, Expires: far},
 		&record.UnlocatedJobs{Topic: topic, ID: "id", Expires: far},
 		&record.CancelMarks{Owner: string(topic), Segment: "segment"},
 		&record.JobProgress{Owner: string(topic), Job: queue.MessageID{Segment: "segment"}, Expires: far},

@@ -151,10 +151,10 @@ func (f *distributedFixture) failAndChain() []queue.Offset {
 // moveToChains moves failed messages to chains, from the distributed leaf that has the given one.
 func (f *distributedFixture) moveToChains(off queue.Offset) {
 	ctx, store, before := f.t.Context(), f.Consume.Cursors, len(f.keys(meta.KindChainMark))
-	d, err := store.ReadDistributedKeys(ctx, f.sub, f.Consume.Views.NewView(f.Topic("orders"), f.seg, f.Millis()), f.firstRecord())
+	d, err := store.ReadSharedLeaves(ctx, f.sub, f.Consume.Views.NewView(f.Topic("orders"), f.seg, f.Millis()), f.firstRecord())
 	f.Must(err)
 	d.Leaves = slices.DeleteFunc(d.Leaves, func(leaf *record.Cursor) bool { return leaf.IsDone(off) || off >= leaf.Next })
-	store.ChainStragglers(ctx, f.sub, d, 1)
+	store.ChainStragglers(ctx, f.sub, &d, 1)
 	if len(f.keys(meta.KindChainMark)) == before {
 		f.t.Error("no message has moved to a chain")
 	}

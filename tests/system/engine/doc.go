@@ -9,6 +9,7 @@
 // # Distributed cursors
 //
 // The files distributed*_test.go test the features that read, change or delete cursors, on cursors with leaves in shards.
+// distributed_sorted_test.go does that for the key lists and the states that sorts leave.
 //
 // # Dropped messages
 //

@@ -17,6 +17,9 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
+// dynamoCursorBytes is the record size on DynamoDB. With a server's size, a few hundred keys get no leaves.
+const dynamoCursorBytes = 1000
+
 // purgedQueue makes every request in a new process, as on Lambda, so no key is cached.
 type purgedQueue struct{ *testsys.System }
 
@@ -87,7 +90,7 @@ func TestPurgeKeepsLiveClaims(t *testing.T) {
 			for _, retries := range []int{1, 300} { // the second needs leaves
 				for _, split := range []bool{false, true} {
 					t.Run(fmt.Sprint(name, ", ", ending, ", ", retries, ", ", split), func(t *testing.T) {
-						q := purgedQueue{testsys.New(teststore.New(t, teststore.Options{}), system.Deps{})}
+						q := purgedQueue{testsys.New(teststore.New(t, teststore.Options{}), system.Deps{MaxCursorBytes: dynamoCursorBytes})}
 						config.VisibilityTimeout = 10 * time.Minute
 						q.CreateTopic("t", topics.Config{})
 						q.Subscribe("t", "s", config)

@@ -220,7 +220,12 @@ func TestSeekKeepsTheClaimsOfLeaves(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			config := seekConfigs()[name]
 			simulateSeeks(t, testsys.Profile(t), config, func(q soughtQueue) {
+				q.Restart(func(d *system.Deps) { d.MaxCursorBytes = dynamoCursorBytes })
 				running := q.startMany(n)
+				first, err := q.Backlog.Cursors.Read(q.T.Context(), record.CursorKey(q.Topic("t").Subscriptions["s"].ID, running[0].Segment))
+				if err != nil || first.Leaves.End == 0 {
+					q.T.Fatalf("the cursor has no leaves: %+v, %v", first, err)
+				}
 				q.seek(topics.StartEarliest)
 				q.wantStatus("after the seek", uint64(n), uint64(n))
 				held := 0

@@ -102,6 +102,10 @@ func (l layout) prepare(r *run) {
 	}
 	if source.ordered || l.where == inChain {
 		r.send(orders, r.withKey(), r.newMessages(orders, layoutKeys, layoutKeys)...)
+		if !source.ordered { // on DynamoDB, slow jobs leave their shared leaves once a small claim finds their keys blocked
+			time.Sleep(cursors.MaxActiveTime)
+			r.claim(source, 1)
+		}
 		r.work(pollInterval) // the claims find these messages blocked
 	}
 }

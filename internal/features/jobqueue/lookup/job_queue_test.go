@@ -182,7 +182,8 @@ func TestStatusOutlivesItsBody(t *testing.T) {
 		f.Restart()
 		wantEnded()
 		f.wait(time.Minute)
-		for _, id := range ids {
+		f.wantJob(ids[1], "dead_lettered key=k attempts=2 unsupported codec") // a failure lasts as long as its dead letter
+		for _, id := range []string{ids[0], ids[2], ids[3]} {
 			_, err := f.Lookup.GetJob(f.t.Context(), f.jobs, id, 0)
 			if status := f.messageStatus(f.messageID(id)); queue.CodeOf(err) != queue.CodeMessageNotFound || status.Outcome.Kind != wire.OutcomeUnknown {
 				f.t.Errorf("after the lookup time, job %s has the error %v, and its message %+v", id, err, status)

@@ -97,7 +97,8 @@ func (q *query) readTimes(ctx context.Context, seg *record.Segment, msg backlog.
 		}
 	}
 	times := jobTimes{submitted: loc.Ref.Created, visible: loc.Ref.VisibleAt()}
-	if expires = queue.Earlier(expires, v.Retention.ExpiresAt(loc.Ref)); expires <= v.Now {
+	expires = queue.Earlier(expires, v.Retention.ExpiresAt(loc.Ref))
+	if expires <= v.Now {
 		times.expired = expires
 	}
 	return times, nil

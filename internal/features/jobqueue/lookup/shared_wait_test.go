@@ -196,7 +196,8 @@ func TestBadIDFailsOnlyItsOwnWait(t *testing.T) {
 // A fragmented cursor moves its jobs to leaves: by offset, or with ordering to one for each key.
 func TestWaitFindsJobsInLeaves(t *testing.T) {
 	for _, ordering := range []record.Ordering{record.OrderingNone, record.OrderingKey} {
-		runWith(t, system.Deps{Profile: system.PostgreSQL()}, func(f *fixture) {
+		// With the default size, the first record would hold all of the ordered jobs.
+		runWith(t, system.Deps{Profile: system.PostgreSQL(), MaxCursorBytes: 1000}, func(f *fixture) {
 			f.jobs = "fragmented"
 			f.CreateTopic(f.jobs, topics.Config{})
 			config := f.workerConfig()

@@ -17,7 +17,7 @@ import (
 // This file is the path of an ack with results, in call order:
 //
 //	AckAs       builds a message for each result, coalesces the request with concurrent ones, and divides them into steps
-//	runStep     acknowledges the jobs of a step, with one transaction for each cursor record (commit.go)
+//	runStep     acknowledges the jobs of a step, and appends their results in the same transactions (commit.go)
 //
 // If a job turns out to have ended before, confirmEnded finds out whether it has that result (confirm.go).
 

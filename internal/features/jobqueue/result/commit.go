@@ -44,7 +44,7 @@ func (c *committer) Supply(ctx context.Context, t *consume.Transaction) error {
 	t.Indexed = true
 	t.Commit = func(ack []meta.Op) ([]meta.Result, error) {
 		results, err := c.commit(ctx, t, ack)
-		if failed, ok := meta.AsConditionFailed(err); ok && failed.Key != t.Record { // the worker should repeat its ack
+		if failed, ok := meta.AsConditionFailed(err); ok && !slices.Contains(t.Records, failed.Key) { // the worker should repeat its ack
 			err = &queue.Error{Op: "store result", Subject: string(t.Segment), Kind: queue.KindThrottled, Message: "the transaction conflicted with another write"}
 		}
 		return results, err

@@ -348,6 +348,9 @@ func (s *Store) compact(ctx context.Context, op meta.Op, before stored, next *me
 	// before lacks the op's own stale entries. An ack leaves at most two, and a claim one for each range that it finishes.
 	own := 2
 	if claim, ok := op.(record.ClaimUpdate); ok {
+		if after, _ := next.Record.(*record.Cursor); after != nil && repacks(claim, before.raw, after) {
+			return // it has replaced the entries
+		}
 		own = max(own, len(record.JoinRanges(claim.Done)))
 	}
 	if stale/s.opts.CompactEvery == (stale+own)/s.opts.CompactEvery {

@@ -23,6 +23,7 @@ const (
 	curClaims    = "c" // map from the claim ID in hexadecimal to a claim (see below)
 	curDone      = "d" // map from lo to hi of done ranges, which may overlap, touch, or lie below f
 	curRetries   = "r" // map from lo to a retry (retryAttr)
+	curPacked    = "s" // further done ranges and retries, if there are many (cursor_packed.go)
 	curLastClaim = "t" // time of the last claim, if it is known
 
 	// These are present in a leaf, and in a root record that has or had leaves (record.Leaves).
@@ -62,7 +63,7 @@ func encodeCursor(raw attrs, c *record.Cursor) {
 		raw[attrLayout] = text(layoutDistributed)
 		raw[curDistributionState], raw[curDistributionAt] = number(uint64(d.State)), number(d.At)
 	}
-	raw[curCommitted], raw[curNext] = number(c.Committed), number(c.Next)
+	raw[curNext] = number(c.Next)
 	if c.LastClaim != 0 {
 		raw[curLastClaim] = number(c.LastClaim)
 	}
@@ -70,15 +71,26 @@ func encodeCursor(raw attrs, c *record.Cursor) {
 	for id, cl := range c.Claims {
 		claims[id.String()] = claimAttr(cl, 0)
 	}
-	done := make(attrs, len(c.Done))
-	for _, r := range c.Done {
-		done[offsetKey(r.Lo)] = number(r.Hi)
+	raw[curClaims] = mapOf(claims)
+	encodeRanges(raw, c)
+}
+
+// encodeRanges adds the done ranges and the retries.
+func encodeRanges(raw attrs, c *record.Cursor) {
+	done, retries, packs := attrs{}, attrs{}, isWorthPacking(c)
+	if packs {
+		raw[curPacked] = binaryOf(packRuns(c, skippedRuns(c.Retries)))
+	} else {
+		for _, r := range c.Done {
+			done[offsetKey(r.Lo)] = number(r.Hi)
+		}
 	}
-	retries := make(attrs, len(c.Retries))
 	for _, r := range c.Retries {
-		retries[offsetKey(r.Lo)] = retryAttr(r)
+		if !packs || !isSkipped(r) {
+			retries[offsetKey(r.Lo)] = retryAttr(r)
+		}
 	}
-	raw[curClaims], raw[curDone], raw[curRetries] = mapOf(claims), mapOf(done), mapOf(retries)
+	raw[curCommitted], raw[curDone], raw[curRetries] = number(c.Committed), mapOf(done), mapOf(retries)
 }
 
 // cursorSize returns the size of a cursor's item without stale entries. It depends only on the record, so an op's
@@ -171,9 +183,10 @@ func decodeCursor(key meta.Key, layout string, f *fields) *record.Cursor {
 		c.Leaves.Distribution = f.distribution()
 	}
 	c.LeafClaims, c.LastClaim = f.optUint(curLeafClaim), queue.Millis(f.optUint(curLastClaim))
-	c.Committed, c.Done = joinDone(c.Committed, f.done())
+	done, skipped := f.packed()
+	c.Committed, c.Done = joinDone(c.Committed, append(done, f.done()...))
 	c.Claims = f.claims(c)
-	c.Retries = f.retries()
+	c.Retries = f.retries(skipped)
 	c.Advisory = f.advisory()
 	return c
 }
@@ -331,12 +344,16 @@ func (f *fields) withExcuses(c record.Claim) record.Claim {
 	return c
 }
 
-func (f *fields) retries() []record.Retry {
+// retries decodes the map of retries, and adds the packed ones.
+func (f *fields) retries(skipped []span) []record.Retry {
 	m := fields{m: f.object(curRetries)}
-	if len(m.m) == 0 {
+	if len(m.m)+len(skipped) == 0 {
 		return nil
 	}
-	out := make([]record.Retry, 0, len(m.m))
+	out := make([]record.Retry, 0, len(m.m)+len(skipped))
+	for _, r := range skipped {
+		out = append(out, record.Retry{OffsetRange: r})
+	}
 	for name := range m.m {
 		r := varints{b: m.bytes(name)}
 		lo := f.offsetOf(name)

@@ -106,7 +106,7 @@ func planClaim(t record.ClaimUpdate, cur *stored) *expr {
 	} else if t.SettlesSeveralClaims() {
 		return nil // one of them has probably had acks, and a wrong guess costs a write
 	}
-	d := &edits{done: doneEdits(t.Done)}
+	d := &edits{}
 	claims := objectOf(raw, curClaims)
 	for _, c := range t.Drop {
 		if cur == nil && len(c.Parts) != 1 {
@@ -122,19 +122,16 @@ func planClaim(t record.ClaimUpdate, cur *stored) *expr {
 		ed := editOf(&d.claims, c.ID.String())
 		ed.next = claimAttr(c, nextChange(ed.old))
 	}
-	for _, r := range t.DropRetries {
-		editOf(&d.retries, offsetKey(r.Lo)).old = retryAttr(r)
-	}
-	for _, r := range t.AddRetries {
-		if r.Lo < r.Hi {
-			editOf(&d.retries, offsetKey(r.Lo)).next = retryAttr(r)
-		}
+	e := &expr{}
+	e.exists()
+	if next := afterClaim(t, cur); next != nil && repacks(t, raw, next) {
+		e.replaceRanges(raw, next)
+	} else {
+		d.addRanges(t)
 	}
 	if cur == nil && !d.fit() {
 		return nil
 	}
-	e := &expr{}
-	e.exists()
 	if t.From != t.To {
 		e.where(e.path(curNext), " = ", e.val(number(t.From)))
 		e.setTo(e.path(curNext), number(t.To))
@@ -156,6 +153,32 @@ func planClaim(t record.ClaimUpdate, cur *stored) *expr {
 	e.addTo(curLeafClaim, t.LeafClaims)
 	d.plan(e, raw)
 	return e
+}
+
+// afterClaim returns the cursor as an update leaves it, or nil if it was not read.
+func afterClaim(t record.ClaimUpdate, cur *stored) *record.Cursor {
+	if cur == nil {
+		return nil
+	}
+	next, _, err := t.Change(cur.item)
+	if err != nil {
+		return nil
+	}
+	c, _ := next.Record.(*record.Cursor)
+	return c
+}
+
+// addRanges adds an update's changes of the done ranges and the retries.
+func (d *edits) addRanges(t record.ClaimUpdate) {
+	d.done = doneEdits(t.Done)
+	for _, r := range t.DropRetries {
+		editOf(&d.retries, offsetKey(r.Lo)).old = retryAttr(r)
+	}
+	for _, r := range t.AddRetries {
+		if r.Lo < r.Hi {
+			editOf(&d.retries, offsetKey(r.Lo)).next = retryAttr(r)
+		}
+	}
 }
 
 // setDistribution replaces or clears the distribution of a cursor that has leaves, and sets the matching layout.
@@ -327,7 +350,15 @@ func staleEntries(cur stored) int {
 	if !ok {
 		return 0
 	}
-	return len(objectOf(cur.raw, curDone)) - len(c.Done) + len(objectOf(cur.raw, curClaims)) - len(c.Claims)
+	return len(objectOf(cur.raw, curDone)) - len(unpackedDone(cur.raw, c)) + len(objectOf(cur.raw, curClaims)) - len(c.Claims)
+}
+
+// unpackedDone returns the done ranges that a compaction leaves in the map of the item raw.
+func unpackedDone(raw attrs, c *record.Cursor) []span {
+	if raw[curPacked] != nil {
+		return nil
+	}
+	return c.Done
 }
 
 // maxCompact is the maximum number of entries that one compaction changes.
@@ -360,7 +391,12 @@ func compactPlan(cur stored) *expr {
 	// Write the joined entries before removing those that they replace, so that nothing is lost if the budget runs out.
 	done := objectOf(cur.raw, curDone)
 	joined := make(map[string]bool, len(c.Done))
-	for _, r := range c.Done {
+	if old := cur.raw[curPacked]; old != nil && len(done) > 0 {
+		_, skipped := f.packed()
+		e.where(e.path(curPacked), " = ", e.val(old))
+		e.setTo(e.path(curPacked), binaryOf(packRuns(c, skipped)))
+	}
+	for _, r := range unpackedDone(cur.raw, c) {
 		lo := offsetKey(r.Lo)
 		joined[lo] = true
 		if v := done[lo]; offsetOf(v) != r.Hi {

@@ -23,7 +23,7 @@
 //	Check                   1 read, r; in a transaction, 1 of its items
 //	Trim                    1 request, w, preceded by a read, r, unless the caller has seen the head
 //	ClaimUpdate             1 request, w, if it creates the cursor or drops only claims that were never
-//	                        partly acked; otherwise also a read or a failed write
+//	                        partly acked, and no packed retries; otherwise also a read or a failed write
 //	AckUpdate, acks         1 request, w, within a claim of one part, and another per 16 stale entries. A claim
 //	                        has several parts after a partial release or extension; that adds a failed write
 //	AckUpdate, extension    1 request, w, for a whole claim; otherwise also a failed write

@@ -3,6 +3,7 @@ package dynamometa
 import (
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -71,6 +72,21 @@ func sampleCursor() *record.Cursor {
 	}
 }
 
+// samplePackedCursor has just enough skipped runs to be packed.
+func samplePackedCursor() *record.Cursor {
+	id := queue.ClaimID{1}
+	c := &record.Cursor{
+		Subscription: "sub", Segment: "seg", Committed: 3, Next: 79,
+		Claims: map[queue.ClaimID]record.Claim{id: {ID: id, Attempt: 1, Parts: []record.Part{{OffsetRange: span{Lo: 3, Hi: 5}, Expires: 900}}}},
+	}
+	for off := queue.Offset(5); off < 39; off += 2 {
+		c.Retries = append(c.Retries, record.Retry{OffsetRange: span{Lo: off, Hi: off + 1}})
+		c.Done = append(c.Done, span{Lo: off + 1, Hi: off + 2})
+	}
+	c.Retries = append(c.Retries, record.Retry{OffsetRange: span{Lo: 39, Hi: 79}, Attempts: 2})
+	return c
+}
+
 func sampleDistributedLeaf() *record.Cursor {
 	return &record.Cursor{
 		Subscription: "sub", Segment: "seg", Leaf: "0000000000000003", Committed: 3, Next: 30,
@@ -103,6 +119,8 @@ func TestGolden(t *testing.T) {
 			meta.Item{Record: &record.Cursor{Subscription: "sub", Segment: "seg", Committed: 9, Next: 9, Leaves: record.Leaves{Version: 2, End: 9}}, Version: 1},
 			`c={} d={} e=9 f=9 k="c2" m=0 n=9 pk="c/sub/seg" r={} sk="cursor" v=0x0000000000000001 w=2`,
 		},
+		{"packed cursor", meta.Item{Record: samplePackedCursor(), Version: 1}, `c={010000000000000000000000={a=1 h=5 l=3 s=0 x=900}} d={} f=3 k="c1" n=79 ` +
+			`pk="c/sub/seg" r={39=0x280400} s=0x0d08` + strings.Repeat("0605", 17) + ` sk="cursor" v=0x0000000000000001`},
 		{"distributed leaf", meta.Item{Record: sampleDistributedLeaf(), Version: 1}, `c={} d={} e=0 f=3 g=2 k="c3" m=0 n=30 pk="c/sub/seg" ` +
 			`r={3=0x1b00c00c} sk="leaf/0000000000000003" u=800 v=0x0000000000000001 w=0`},
 	} {
@@ -163,6 +181,7 @@ func TestDamagedDistribution(t *testing.T) {
 		"no time":         func(raw attrs) { delete(raw, curDistributionAt) },
 		"state 0":         func(raw attrs) { raw[curDistributionState] = number(0) },
 		"unknown state":   func(raw attrs) { raw[curDistributionState] = number(200) },
+		"next state":      func(raw attrs) { raw[curDistributionState] = number(uint64(record.DistributionSorting + 1)) },
 		"state overflows": func(raw attrs) { raw[curDistributionState] = number(257) },
 	} {
 		leaf := sampleDistributedLeaf()
@@ -192,6 +211,11 @@ func FuzzBinary(f *testing.F) {
 		raw, err := encodeItem(&meta.Item{Record: c})
 		if err != nil {
 			t.Fatal(err)
+		}
+		packed := maps.Clone(raw)
+		packed[curPacked] = binaryOf(b)
+		if _, err := decodeItem(c.Key(), packed); err != nil && !queue.Is(err, queue.KindCorrupt) {
+			t.Error(err)
 		}
 		objectOf(raw, curRetries)["15"] = binaryOf(b)
 		objectOf(raw, curClaims)["020000000000000000000000"].(*types.AttributeValueMemberM).Value[claimParts] = binaryOf(b)

@@ -9,12 +9,16 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const (
@@ -27,10 +31,10 @@ const (
 func TestModel(t *testing.T) {
 	url := endpoint(t)
 	c := client(url, nil)
-	for seed := range uint64(6) {
-		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
+	for n := range uint64(6) {
+		t.Run(fmt.Sprintf("seed %d", n), func(t *testing.T) {
 			m := &model{
-				t: t, rand: rand.New(rand.NewPCG(seed, 1)), mem: memmeta.New(t),
+				t: t, rand: rand.New(rand.NewPCG(n, 1)), mem: memmeta.New(t),
 				dyn: dynamometa.New(c, newTable(t, c), dynamometa.Options{CompactEvery: 3}),
 			}
 			m.both(meta.Put{Record: &record.Head{Segment: segID, Range: queue.Ring()}, If: meta.Absent(), Version: 1})
@@ -46,6 +50,86 @@ func TestModel(t *testing.T) {
 	}
 }
 
+// TestModelWithSkippedRuns is TestModel for a cursor whose skipped runs are packed and unpacked again and again.
+func TestModelWithSkippedRuns(t *testing.T) {
+	c := client(endpoint(t), nil)
+	table := newTable(t, c)
+	m := &model{t: t, rand: seed.Rand(t), mem: memmeta.New(t), dyn: dynamometa.New(c, table, dynamometa.Options{CompactEvery: 3})}
+	key := record.CursorKey(subID, segID)
+	m.both(meta.Put{Record: &record.Cursor{Subscription: subID, Segment: segID}, If: meta.Absent(), Version: 1})
+	wantPacked := func(want bool) {
+		t.Helper()
+		out, err := c.GetItem(t.Context(), &dynamodb.GetItemInput{TableName: &table, ConsistentRead: new(true), Key: map[string]types.AttributeValue{
+			"pk": &types.AttributeValueMemberS{Value: key.PK}, "sk": &types.AttributeValueMemberS{Value: key.SK},
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if packed := out.Item["s"] != nil; packed != want {
+			t.Fatalf("the item is packed: %t, want %t", packed, want)
+		}
+	}
+	for range 4 {
+		m.both(m.skipOp(fetch[*record.Cursor](m, key), 50)) // too many for a blind write
+		wantPacked(true)
+		for range 60 {
+			switch cur := fetch[*record.Cursor](m, key); m.rand.IntN(8) {
+			case 0:
+				m.both(m.skipOp(cur, 1+m.rand.IntN(20)))
+			case 1:
+				op := m.admitOp(cur, m.rand.IntN(4))
+				m.both(m.ackOp(cur)) // this must survive the update, which was computed before it
+				m.both(op)
+			case 2:
+				m.both(m.cursorOp())
+			default:
+				m.both(m.ackOp(cur))
+			}
+		}
+		m.both(m.skipOp(fetch[*record.Cursor](m, key), 50))
+		cur := fetch[*record.Cursor](m, key)
+		op := m.admitOp(cur, len(cur.Retries))
+		m.both(op)
+		wantPacked(false)
+		m.both(op) // its retries are gone
+	}
+}
+
+// skipOp claims or finishes new messages, and skips n runs between them.
+func (m *model) skipOp(c *record.Cursor, n int) meta.Op {
+	u := record.ClaimUpdate{Subscription: subID, Segment: segID, From: c.Next, To: c.Next}
+	next := func() record.OffsetRange {
+		lo := u.To
+		u.To += queue.Offset(1 + m.rand.IntN(3))
+		return record.OffsetRange{Lo: lo, Hi: u.To}
+	}
+	u.Add = []record.Claim{{ID: m.newClaim(), Attempt: 1, Parts: []record.Part{{OffsetRange: next(), Expires: 1000}}}}
+	for range n {
+		u.AddRetries = append(u.AddRetries, record.Retry{OffsetRange: next()})
+		switch m.rand.IntN(3) {
+		case 0:
+			u.Add[0] = u.Add[0].With(record.Part{OffsetRange: next(), Expires: 1000})
+		case 1:
+			u.Done = append(u.Done, next())
+		}
+	}
+	return u
+}
+
+// admitOp claims up to n random retries.
+func (m *model) admitOp(c *record.Cursor, n int) meta.Op {
+	u := record.ClaimUpdate{Subscription: subID, Segment: segID}
+	claim := record.Claim{ID: m.newClaim(), Attempt: 1}
+	for _, i := range m.rand.Perm(len(c.Retries))[:min(n, len(c.Retries))] {
+		u.DropRetries = append(u.DropRetries, c.Retries[i])
+		claim = claim.With(record.Part{OffsetRange: c.Retries[i].OffsetRange, Expires: 1000})
+	}
+	if len(claim.Parts) > 0 {
+		u.Add = []record.Claim{claim}
+	}
+	return u
+}
+
 type model struct {
 	t        *testing.T
 	rand     *rand.Rand
@@ -55,7 +139,7 @@ type model struct {
 	// seen is the head as it was at an earlier trim.
 	seen  *record.Head
 	refs  uint64
-	claim byte
+	claim uint16
 }
 
 func (m *model) both(op meta.Op) {
@@ -199,8 +283,10 @@ func (m *model) cursorOp() meta.Op {
 
 func (m *model) newClaim() queue.ClaimID {
 	m.claim++
-	return queue.ClaimID{m.claim, 1}
+	return m.lastClaim()
 }
+
+func (m *model) lastClaim() queue.ClaimID { return queue.ClaimID{byte(m.claim), 1, byte(m.claim >> 8)} }
 
 func (m *model) millis() queue.Millis { return queue.Millis(1000 + m.rand.IntN(4)) }
 
@@ -249,7 +335,7 @@ func claimIDs(c *record.Cursor) []queue.ClaimID {
 }
 
 func (m *model) ackOp(c *record.Cursor) meta.Op {
-	s := record.AckUpdate{Subscription: subID, Segment: segID, Claim: queue.ClaimID{m.claim, 1}, Until: m.millis(), All: m.rand.IntN(6) == 0}
+	s := record.AckUpdate{Subscription: subID, Segment: segID, Claim: m.lastClaim(), Until: m.millis(), All: m.rand.IntN(6) == 0}
 	s.SetExcuse, s.Excuse = m.rand.IntN(4) == 0, record.Excuse(m.rand.IntN(2))
 	ids := claimIDs(c)
 	var parts []record.Part

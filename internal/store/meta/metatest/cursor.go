@@ -243,7 +243,9 @@ func testDistribution(t *testing.T, h Harness) {
 	wantLeaves(s.leaf("", 20), shorten.Split)
 	for _, u := range []record.ClaimUpdate{
 		update(3, 30, record.Distribution{State: record.DistributionAbandoned, At: 300}),
-		update(4, 30, record.Distribution{}),
+		update(4, 30, record.Distribution{State: record.DistributionUnsharded, At: 400}),
+		update(5, 30, record.Distribution{State: record.DistributionSorting, At: 500}),
+		update(6, 30, record.Distribution{}),
 	} {
 		s.must(u)
 		wantLeaves(s.cursor(), u.Split)

@@ -94,6 +94,7 @@ func everyKind() []meta.Record {
 		&record.LossReport{ID: "id", Primary: 1, Found: 2, Expires: 1 << 42, Ranges: []record.LostRange{
 			{Topic: "t", Segment: "s", Entry: "e", Visible: 3, First: 4, End: 5, Since: 6, Until: 7},
 		}},
+		&record.KeyList{Subscription: subID, Segment: segID, Last: 8, Keys: []record.KeyHash{1<<64 - 1, 0, 7}, Expires: 1 << 45},
 		&record.UnlocatedJobs{Topic: topID, ID: "id", Records: [][2]string{{"pk", "sk"}}, Written: 1, Expires: 1 << 45},
 		&record.CancelMarks{Owner: string(topID), Segment: segID, First: 1024, Requested: record.BlockSet{3}, Confirmed: record.BlockSet{1}},
 		&record.JobProgress{Owner: string(topID), Job: queue.MessageID{Segment: segID, Offset: 7}, Round: subID, Expires: 1 << 45, Value: []byte("40")},

@@ -286,6 +286,7 @@ var kinds = [...]func() meta.Record{
 	meta.KindGroupMembers:     newRecord[GroupMembers],
 	meta.KindActivity:         newRecord[Activity],
 	meta.KindJobCounter:       newRecord[JobCounter],
+	meta.KindKeyList:          newRecord[KeyList],
 	meta.KindCancelMarks:      newRecord[CancelMarks],
 	meta.KindJobProgress:      newRecord[JobProgress],
 	meta.KindUnlocatedJobs:    newRecord[UnlocatedJobs],

@@ -433,7 +433,7 @@ func (c *Cursor) codeOptional(w *coder, claims []Claim) {
 
 // Storable reports whether a stored distribution may have this state.
 func (s DistributionState) Storable() bool {
-	return s >= DistributionBegun && s <= DistributionAbandoned
+	return s >= DistributionBegun && s <= DistributionSorting
 }
 
 func sortedClaims(claims map[queue.ClaimID]Claim) []Claim {

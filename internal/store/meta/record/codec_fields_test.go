@@ -27,7 +27,7 @@ func TestNoFieldIsLost(t *testing.T) {
 				switch r := rec.(type) {
 				case *record.Cursor:
 					rekey(r)
-					r.Leaves.Distribution.State = 1 + r.Leaves.Distribution.State%record.DistributionAbandoned // the decoder rejects other states
+					r.Leaves.Distribution.State = 1 + r.Leaves.Distribution.State%record.DistributionSorting // the decoder rejects other states
 					r.LastClaim = 0
 					if rng.IntN(2) == 0 { // only a root record has the time, in place of a version
 						r.Leaf, r.LastClaim, version = "", queue.Millis(rng.Int64N(1<<48)), 0

@@ -102,6 +102,17 @@ func golden() map[string]meta.Item {
 			Subscription: subID, Segment: segID, Committed: 9, Next: 9,
 			Leaves: record.Leaves{Version: 4, End: 9, Distribution: record.Distribution{State: record.DistributionAbandoned, At: 1_785_000_000_000}},
 		}},
+		"cursor_distribution_unsharded": {Record: &record.Cursor{
+			Subscription: subID, Segment: segID, Committed: 9, Next: 9,
+			Leaves: record.Leaves{Version: 4, End: 9, Distribution: record.Distribution{State: record.DistributionUnsharded, At: 1_785_000_000_000}},
+		}},
+		"cursor_distribution_sorting": {Record: &record.Cursor{
+			Subscription: subID, Segment: segID, Committed: 9, Next: 9,
+			Leaves: record.Leaves{Version: 4, End: 9, Distribution: record.Distribution{State: record.DistributionSorting, At: 1_785_000_000_000}},
+		}},
+		"key_list": {Version: 23, Record: &record.KeyList{
+			Subscription: subID, Segment: segID, Last: 1002, Keys: []record.KeyHash{0x0102030405060708, 0, 1<<64 - 1}, Expires: 1_785_003_600_000,
+		}},
 		"leaf_distributed": {Version: 20, Record: &record.Cursor{
 			Subscription: subID, Segment: segID, Leaf: "00000000000003e8", Committed: 1000, Next: 1010,
 			Leaves:  record.Leaves{Distribution: record.Distribution{State: record.DistributionWritten, At: 1_785_000_000_000}},
@@ -324,14 +335,16 @@ func TestDecodeHeadWithLegacyTotals(t *testing.T) {
 }
 
 func TestDecodeUnknownDistributionState(t *testing.T) {
-	cursor := &record.Cursor{Subscription: subID, Segment: segID, Leaves: record.Leaves{Distribution: record.Distribution{State: 200}}}
-	data, err := record.Encode(nil, &meta.Item{Record: cursor})
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = record.Decode(cursor.Key(), data)
-	if damaged, ok := meta.AsDamaged(err); !ok || damaged.Cause != meta.CauseFormat {
-		t.Errorf("got %v, want CauseFormat", err)
+	for _, state := range []record.DistributionState{record.DistributionSorting + 1, 200} {
+		cursor := &record.Cursor{Subscription: subID, Segment: segID, Leaves: record.Leaves{Distribution: record.Distribution{State: state}}}
+		data, err := record.Encode(nil, &meta.Item{Record: cursor})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = record.Decode(cursor.Key(), data)
+		if damaged, ok := meta.AsDamaged(err); !ok || damaged.Cause != meta.CauseFormat {
+			t.Errorf("state %d: got %v, want CauseFormat", state, err)
+		}
 	}
 }
 

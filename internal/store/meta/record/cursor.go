@@ -269,6 +269,20 @@ func (c *Cursor) addRetries(retries []Retry) {
 	slices.SortFunc(c.Retries, func(a, b Retry) int { return cmp.Compare(a.Lo, b.Lo) })
 }
 
+// dropRetries removes retries, and reports whether the record had each of them.
+func (c *Cursor) dropRetries(retries []Retry) bool {
+	if len(retries) == 0 {
+		return true
+	}
+	dropped := make(map[queue.Offset]*Retry, len(retries))
+	for i := range retries {
+		dropped[retries[i].Lo] = &retries[i]
+	}
+	left := len(c.Retries) - len(retries)
+	c.Retries = slices.DeleteFunc(c.Retries, func(r Retry) bool { return dropped[r.Lo] != nil && *dropped[r.Lo] == r })
+	return len(c.Retries) == left
+}
+
 func cursorOf(op meta.Op, cur *meta.Item) (*Cursor, error) {
 	if cur == nil {
 		return nil, meta.FailCondition(op, nil, meta.ReasonAbsent)

@@ -12,7 +12,7 @@ import (
 // claim_distribution.go in package consume). The zero value means that there has been none.
 type Distribution struct {
 	State DistributionState
-	// At is when the state began.
+	// At is when the state began. A distribution that has written much sets a later time, which delays the next one.
 	At queue.Millis
 }
 
@@ -26,6 +26,10 @@ const (
 	DistributionWritten
 	// DistributionAbandoned means that it has written none. The leaves of earlier distributions may still exist.
 	DistributionAbandoned
+	// DistributionUnsharded means that none is under way, and that all leaves are in the cursor's own partition.
+	DistributionUnsharded
+	// DistributionSorting is like DistributionWritten, but the next ones only move waiting messages to chains, until none is left.
+	DistributionSorting
 )
 
 // Marks reports whether a retry stands for messages that the distribution has moved, and that have not been delivered.
@@ -42,7 +46,7 @@ func OffsetLeaves(sub queue.SubscriptionID, segment queue.SegmentID, off queue.O
 }
 
 // SplitShares is like Split, but moves exactly the given messages of the root record, with one leaf for each share. The shares must be
-// ascending. The leaves may overlap earlier ones, so this is only for ordered subscriptions.
+// ascending. The leaves may overlap earlier ones, so this is only for subscriptions that track keys.
 func (c *Cursor) SplitShares(shares [][]OffsetRange) (ClaimUpdate, []*Cursor) {
 	var leaves []*Cursor
 	for _, share := range shares {

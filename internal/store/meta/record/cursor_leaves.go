@@ -245,6 +245,25 @@ func (c *Cursor) splitFrom(starts []queue.Offset, end queue.Offset) (ClaimUpdate
 	return c.removalUpdate([]OffsetRange{{starts[0], windows[len(windows)-1].Hi}}, end), c.leaves(c.Chain(), windows, nil)
 }
 
+// MaxNewLeavesPerChain limits the leaves that one split adds to a chain. A longer chain gets larger leaves.
+const MaxNewLeavesPerChain = 50
+
+// SplitKeysWith is SplitKeys for keys whose messages are in the root record, in some leaves, or in both. It returns the update of the root
+// record, followed by those of the leaves.
+func (c *Cursor) SplitKeysWith(sources []*Cursor, keys map[Chain][]OffsetRange, bytes int) (updates []ClaimUpdate, leaves []*Cursor) {
+	all, moved := c.clone(), JoinRanges(slices.Concat(slices.Collect(maps.Values(keys))...))
+	updates = append(updates, c.removalUpdate(moved, c.Next))
+	for _, leaf := range sources {
+		updates = append(updates, leaf.removalUpdate(moved, leaf.Next))
+		all.addRetries(leaf.Retries)
+		for id, claim := range leaf.Claims {
+			all.Claims[id] = claim.WithParts(joinParts(slices.Concat(claim.Parts, all.Claims[id].Parts)))
+		}
+	}
+	_, leaves = all.SplitKeys(keys, bytes)
+	return updates, leaves
+}
+
 // SplitKeys is like Split, but moves all messages of some keys. It applies to the root record of a subscription that
 // tracks keys. keys has the unfinished messages of each chain.
 func (c *Cursor) SplitKeys(keys map[Chain][]OffsetRange, bytes int) (ClaimUpdate, []*Cursor) {
@@ -253,9 +272,8 @@ func (c *Cursor) SplitKeys(keys map[Chain][]OffsetRange, bytes int) (ClaimUpdate
 	for _, chain := range slices.Sorted(maps.Keys(keys)) {
 		ranges := keys[chain]
 		all = append(all, ranges...)
-		const perRange = 36  // bytes for a retry and the done range before it
-		const maxLeaves = 50 // per chain; a longer chain gets larger leaves
-		each := max(1, bytes/perRange, len(ranges)/maxLeaves+1)
+		const perRange = 36 // bytes for a retry and the done range before it
+		each := max(1, bytes/perRange, len(ranges)/MaxNewLeavesPerChain+1)
 		// All messages in flight go into the first leaf, because that leaf alone decides whether the key is in flight.
 		for n := max(each, c.claimedPrefixLen(ranges)); len(ranges) > 0; n = each {
 			part := ranges[:min(n, len(ranges))]

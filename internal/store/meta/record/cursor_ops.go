@@ -79,12 +79,8 @@ func (u ClaimUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 		}
 		delete(n.Claims, d.ID)
 	}
-	for _, d := range u.DropRetries {
-		i := slices.Index(n.Retries, d)
-		if i < 0 {
-			return nil, meta.Result{}, meta.FailCondition(u, cur, meta.ReasonRetry)
-		}
-		n.Retries = slices.Delete(n.Retries, i, i+1)
+	if dropped := n.dropRetries(u.DropRetries); !dropped {
+		return nil, meta.Result{}, meta.FailCondition(u, cur, meta.ReasonRetry)
 	}
 	if u.From != u.To {
 		n.Next = u.To

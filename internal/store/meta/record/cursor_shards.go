@@ -81,7 +81,12 @@ func ParseCursorPK(pk string) (queue.SubscriptionID, queue.SegmentID) {
 }
 
 // Sharded reports whether a cursor whose root record has l may have leaves in shards.
-func (l Leaves) Sharded() bool { return l.End != 0 && l.Distribution.State != 0 }
+func (l Leaves) Sharded() bool {
+	return l.Distributed() && l.Distribution.State != DistributionUnsharded
+}
+
+// Distributed reports whether a distribution may have created some of the leaves.
+func (l Leaves) Distributed() bool { return l.End != 0 && l.Distribution.State != 0 }
 
 // In returns the store for queries of the leaves of a cursor whose root record has l. Those queries include the shards, if there may
 // be any. Chains are never in a shard.

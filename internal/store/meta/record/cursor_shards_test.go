@@ -20,6 +20,19 @@ func (s shortPages) Query(ctx context.Context, q meta.Range) (meta.Page, error) 
 	return s.Store.Query(ctx, q)
 }
 
+func TestOnlyUnshardedDistributionHasNoShards(t *testing.T) {
+	for state := record.DistributionBegun; state.Storable(); state++ {
+		l := record.Leaves{Distribution: record.Distribution{State: state}}
+		if l.Distributed() || l.Sharded() {
+			t.Errorf("state %d: a cursor without leaves counts as distributed or sharded", state)
+		}
+		l.End = 1
+		if !l.Distributed() || l.Sharded() != (state != record.DistributionUnsharded) {
+			t.Errorf("state %d: distributed %t, sharded %t", state, l.Distributed(), l.Sharded())
+		}
+	}
+}
+
 func TestLeavesOfAllShardsAreReadInOrder(t *testing.T) {
 	s := teststore.New(t, teststore.Options{})
 	var want []queue.Offset

@@ -29,6 +29,7 @@ var keyPatterns = [...]keyPattern{
 	{"c", leafPrefix, meta.KindCursor},
 	{"c", duePrefix, meta.KindLeafDue},
 	{"c", chainPrefix, meta.KindChainMark},
+	{"c", keyListPrefix, meta.KindKeyList},
 	{"c", groupPositionSK, meta.KindGroupPosition},
 	{"c", groupMembersSK, meta.KindGroupMembers},
 	{"d", "", meta.KindDelayed},

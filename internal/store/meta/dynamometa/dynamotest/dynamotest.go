@@ -28,7 +28,7 @@ import (
 //     back a transaction (restoreEmptyTypes).
 //   - A function of a missing attribute makes a condition false. minidyn does not short-circuit, and rejects the
 //     expression.
-//   - An update that only removes a top-level attribute does remove it. minidyn keeps it.
+//   - An update that removes a top-level attribute does remove it. minidyn keeps it.
 //   - A transaction that is resent with the same token is executed once.
 //   - A read without ConsistentRead is rejected. DynamoDB might return stale data for it, which would cause only
 //     occasional wrong results.
@@ -106,7 +106,7 @@ func (f *Server) do(ctx context.Context, op string, body []byte) (int, []byte) {
 	}
 	var in struct {
 		ClientRequestToken string
-		TransactItems      []map[string]struct{ TableName string }
+		TransactItems      []map[string]update
 	}
 	if op == "TransactWriteItems" {
 		if err := json.Unmarshal(body, &in); err != nil {
@@ -123,12 +123,19 @@ func (f *Server) do(ctx context.Context, op string, body []byte) (int, []byte) {
 	switch {
 	case op == "TransactWriteItems" && status == http.StatusOK:
 		f.tokens[in.ClientRequestToken] = true
+		for _, item := range in.TransactItems {
+			f.remove(ctx, item["Update"])
+		}
 	case op == "TransactWriteItems":
 		for _, item := range in.TransactItems[0] {
 			f.restoreEmptyTypes(ctx, item.TableName)
 		}
-	case op == "UpdateItem" && status == http.StatusOK && bytes.Contains(body, []byte(`"REMOVE `)):
-		response = f.remove(ctx, body, response)
+	case op == "UpdateItem" && status == http.StatusOK && bytes.Contains(body, []byte("REMOVE ")):
+		u := mustDecode[update](body)
+		item := f.remove(ctx, u)
+		if item != nil && u.ReturnValues == "ALL_NEW" {
+			response = []byte(`{"Attributes":` + string(item) + `}`)
+		}
 	case status == http.StatusBadRequest && noOperand.Match(response):
 		response = []byte(`{"__type":"ConditionalCheckFailedException","message":"The conditional request failed"}`)
 	}
@@ -161,22 +168,36 @@ func (f *Server) restoreEmptyTypes(ctx context.Context, table string) {
 	}
 }
 
-// remove completes an update that removes one top-level attribute and returns the new item.
-func (f *Server) remove(ctx context.Context, body, response []byte) []byte {
-	var in struct {
-		TableName, UpdateExpression, ReturnValues string
-		ExpressionAttributeNames                  map[string]string
+// update has the fields of an UpdateItem, or of an update in a transaction, that remove needs.
+type update struct {
+	TableName, UpdateExpression, ReturnValues string
+	Key                                       json.RawMessage
+	ExpressionAttributeNames                  map[string]string
+}
+
+// remove completes an update by removing the top-level attributes that it names. It returns the item, or nil if that has not changed.
+func (f *Server) remove(ctx context.Context, u update) []byte {
+	_, paths, _ := strings.Cut(u.UpdateExpression, "REMOVE ")
+	paths, _, _ = strings.Cut(paths, " ADD ")
+	var names []string
+	for path := range strings.SplitSeq(paths, ", ") {
+		if name, top := u.ExpressionAttributeNames[path]; top {
+			names = append(names, name)
+		}
 	}
-	var out struct{ Attributes map[string]json.RawMessage }
-	if json.Unmarshal(body, &in) != nil || json.Unmarshal(response, &out) != nil {
-		return response
+	if len(names) == 0 {
+		return nil
 	}
-	name, top := in.ExpressionAttributeNames[strings.TrimPrefix(in.UpdateExpression, "REMOVE ")]
-	if !top || in.ReturnValues != "ALL_NEW" {
-		return response
+	_, response := call(ctx, f.inner, "GetItem", []byte(`{"TableName":"`+u.TableName+`","Key":`+string(u.Key)+`}`))
+	attributes := mustDecode[struct{ Item map[string]json.RawMessage }](response).Item
+	before := len(attributes)
+	for _, name := range names {
+		delete(attributes, name)
 	}
-	delete(out.Attributes, name)
-	item, _ := json.Marshal(out.Attributes) // it was decoded from JSON
-	call(ctx, f.inner, "PutItem", []byte(`{"TableName":"`+in.TableName+`","Item":`+string(item)+`}`))
-	return []byte(`{"Attributes":` + string(item) + `}`)
+	if len(attributes) == before {
+		return nil
+	}
+	item, _ := json.Marshal(attributes) // it was decoded from JSON
+	call(ctx, f.inner, "PutItem", []byte(`{"TableName":"`+u.TableName+`","Item":`+string(item)+`}`))
+	return item
 }

@@ -1,4 +1,4 @@
-package consume
+package claimplan
 
 import (
 	"time"
@@ -16,32 +16,17 @@ const claimCycleTime = 300 * time.Millisecond
 // maxBriefRetries limits the retries that stay in a first record, to about 8 KB.
 const maxBriefRetries = 150
 
-// hasActiveConsumers reports whether consumers are claiming from the first record right now.
-func hasActiveConsumers(cur *record.Cursor, now queue.Millis) bool {
+// HasActiveConsumers reports whether consumers are claiming from the first record right now.
+func HasActiveConsumers(cur *record.Cursor, now queue.Millis) bool {
 	return now.Sub(cur.LastClaim).Abs() < claimCycleTime
-}
-
-// splitsAfterClaim reports whether the group splits the first record only after it has written a claim. Otherwise all processes
-// that see a large record would attempt the same transaction, and each attempt blocks the claims and acks of the others.
-func (g *claimGroup) splitsAfterClaim(turn *segmentTurn) bool {
-	switch {
-	case turn.scanIncomplete:
-		return false
-	case g.leavesSplitToChaining(turn):
-		return true
-	case g.s.Cursors.WaitsForActiveKeys(g.sub):
-		// While the cursor is throttled, no claim is recent. If new messages then had to wait for a split, none would follow.
-		return hasActiveConsumers(turn.first, g.now) || maxNewMessages(turn.view, turn.first) > 0
-	}
-	return g.s.TuneForDynamoDB && !g.sub.TracksKeys() && hasActiveConsumers(turn.first, g.now)
 }
 
 // maxActiveRuns returns admission.KeyState.MaxActiveRuns. A request with acks, whose consumer is already active, may scan further.
 func (p *plan) maxActiveRuns() int {
 	switch {
-	case !p.s.Cursors.WaitsForActiveKeys(p.sub), p.pass.req.selector.span() != nil, p.pass.distributes, p.pass.skipsAll:
+	case !p.in.Cursors.WaitsForActiveKeys(p.sub), p.in.Selector.Span() != nil, p.in.Distributes:
 		return 0
-	case p.pass.acks == nil:
+	case !p.in.HasAcks:
 		return cursors.MaxActiveRuns / 2
 	}
 	return cursors.MaxActiveRuns
@@ -50,13 +35,13 @@ func (p *plan) maxActiveRuns() int {
 // yieldsToActiveConsumers reports whether the plan discards a scan that active keys have stopped. Its few messages would block
 // their keys for the active consumers, and so make their claims smaller too.
 func (p *plan) yieldsToActiveConsumers(sc *cursors.Scanner) bool {
-	return sc.AtActiveKeys && p.pass.acks == nil && hasActiveConsumers(p.cur, sc.Now)
+	return sc.AtActiveKeys && !p.in.HasAcks && HasActiveConsumers(p.cur, sc.Now)
 }
 
 // noteActiveKeys makes the record due again when a scan will get further even without an ack.
 func (p *plan) noteActiveKeys(sc *cursors.Scanner) {
 	if sc.AtActiveKeys {
-		p.nextDue = queue.Earlier(p.nextDue, sc.Now.Add(cursors.MaxActiveTime))
+		p.NextDue = queue.Earlier(p.NextDue, sc.Now.Add(cursors.MaxActiveTime))
 	}
 }
 
@@ -64,7 +49,7 @@ func (p *plan) noteActiveKeys(sc *cursors.Scanner) {
 // seconds. A few plans still take new messages, because a handler can postpone the same retries for ever.
 func (p *plan) waitForBriefFailures() {
 	const oneIn = 32
-	if p.hasNew && p.maxActiveRuns() > 0 && !p.sub.Policy().Dispatched && cursors.CountBriefFailures(p.cur, p.pass.now) > maxBriefRetries {
-		p.hasNew, p.attempt.result.fullOfRetries = p.s.random(oneIn) == 0, true
+	if p.hasNew && p.maxActiveRuns() > 0 && !p.sub.Policy().Dispatched && cursors.CountBriefFailures(p.cur, p.now) > maxBriefRetries {
+		p.hasNew, p.notes.FullOfRetries = p.in.Pass.Random(oneIn) == 0, true
 	}
 }

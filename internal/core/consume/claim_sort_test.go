@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -49,14 +50,19 @@ func newBusyTenants(t *testing.T, plan *fault.Plan, change func(*record.Subscrip
 	return b
 }
 
-// withChains runs a test after a poll has found all tenants at their limit.
+// withChains runs a test after polls have found all tenants at their limit for some seconds.
 func withChains(t *testing.T, change func(*record.Subscription), test func(*testing.T, *contendedBacklog)) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newBusyTenants(t, nil, change)
 		b.WantClaim("at the limit", 1, "")
+		for range 3 {
+			b.Advance(time.Second)
+			b.WantClaim("still at the limit", 1, "")
+		}
 		if first := b.Cursor(b.m, b.seg); first.Next != tenants*jobsOfTenant || len(first.Retries)+len(first.Claims) > 0 {
 			t.Fatalf("the first record is %+v, want all messages in chains", first)
 		}
+		b.Advance(cursors.DistributionTime) // no sort follows
 		// Each claim replaces some of the index entries that are due, which leaves one for the expiry of each tenant's job.
 		for range 3 * tenants {
 			b.WantClaim("at the limit", 1, "")
@@ -84,6 +90,7 @@ func (b *contendedBacklog) ackAndClaim(done consumetest.Received, visibility tim
 func TestStoreCallsOfBusyTenants(t *testing.T) {
 	eachKeyedKind(t, func(t *testing.T, change func(*record.Subscription)) {
 		withChains(t, change, func(_ *testing.T, b *contendedBacklog) {
+			b.ackAndClaim(b.held[3], 0, "d1") // renews the time of the last claim
 			b.Advance(time.Second)
 			b.WantOps("poll", "get cursor 1, get head 1, query due 1", func() { b.WantClaim("at the limit", 1, "") })
 			b.WantOps("ack and claim", "get cursor 1, get head 1, query cursor 1, query due 1, take 1", func() { b.ackAndClaim(b.held[2], 0, "c1") })
@@ -136,17 +143,15 @@ func TestStoreCallsOfSteadySends(t *testing.T) {
 		withChains(t, change, func(t *testing.T, b *contendedBacklog) {
 			b.Advance(time.Second)
 			b.AddKeys(b.seg, false, "new1")
-			turn := "get cursor 2, get head 2, get payload 1, put chain 1, put cursor 1, put due 2, %squery chain 1, query cursor 1, query due 2, take 5, transact 1"
-			shards := ""
-			if b.m.Subscriptions["sub"].OrderedByKey() {
-				shards = "query 18, "
-			}
-			b.WantOps("a turn", fmt.Sprintf("delete due 1, "+turn, shards), func() { b.WantClaim("from its new chain", 1, "new1") })
-			b.AddKeys(b.seg, false, "a6 other1")
-			poll := consume.ClaimRequest{Topic: "a", MaxMessages: 1, FreeSlots: new(1)}
-			b.WantOps("a poll", "get cursor 1, get head 1, query due 1", func() { wantCount(t, "before the next turn", b.ClaimWith(poll), 0) })
-			b.Advance(time.Second)
-			b.WantClaim("after the next turn", 2, "other1")
+			b.WantOps("the first claim, which finds the shards empty", "get cursor 1, get head 1, get payload 1, query 9, query chain 1, query due 1, take 2", func() {
+				b.WantClaim("a new tenant", 1, "new1")
+			})
+			b.AddKeys(b.seg, false, "other1")
+			b.WantOps("the next", "get cursor 1, get head 1, get payload 1, query 1, query chain 1, take 1", func() {
+				b.WantClaim("another new tenant", 1, "other1")
+			})
+			b.AddKeys(b.seg, false, "a6 last1")
+			b.WantClaim("behind a job of a busy tenant", 2, "last1")
 		})
 	})
 }
@@ -191,7 +196,7 @@ func TestSuccessorsShareOneReadOfAContendedAncestor(t *testing.T) {
 		b.Advance(cursors.DistributionLease + cursors.DistributionTime)
 		b.WantClaim("to fill the caches", 1, "")
 		b.Service.Repeatable = true // so that the ancestor's turn does not come between those of its successors
-		b.WantOps("a poll", "get 2, get all chain 2, get cursor 2, get head 4, query 8, query chain 2, query cursor 3, query due 1", func() {
+		b.WantOps("a poll", "get 2, get all chain 2, get cursor 2, get head 4, query 17, query chain 2, query cursor 3, query due 1", func() {
 			b.WantClaim("at the limit", 1, "")
 		})
 		b.Ack("a", b.held[1:2])
@@ -210,25 +215,117 @@ func TestFastOrderedJobsGetNoChains(t *testing.T) {
 	})
 }
 
-func TestShortBacklogOfALimitGetsNoChains(t *testing.T) {
-	for jobs, chained := range map[int]bool{12: false, 13: true} { // 240 and 260 messages
-		faketime.Test(t, func(t *testing.T) {
-			b := newContendedBacklog(t, nil, limitToOne, eachKey(jobs, tenantRound()))
-			wantCount(t, "the first jobs", b.Claim("a", tenants), tenants)
-			b.WantClaim("while those run", 1, "")
-			if n := b.CountLeaves(b.m, b.seg); n > 0 != chained {
-				t.Errorf("with %d jobs for each tenant, the cursor has %d leaves", jobs, n)
+func countChains(f *consumetest.Fixture, m *catalog.Map, seg *record.Segment) (n int) {
+	for _, item := range f.QueryAll(f.Cursor(m, seg).Key().PK) {
+		if _, isMark := item.Record.(*record.ChainMark); isMark {
+			n++
+		}
+	}
+	return n
+}
+
+// work lets workers of one handler drain a backlog, and checks the limit and the order of each key. Each claim has a new process.
+func (b *contendedBacklog) work(t *testing.T, workers, jobs, limit int, jobTime time.Duration) (mostChains int) {
+	b.T.Helper()
+	var all, running []consumetest.Received
+	last := make(map[string]queue.Offset)
+	for round := 0; len(all) < jobs; round++ {
+		if round == jobs {
+			b.T.Fatalf("only %d of %d jobs have started", len(all), jobs)
+		}
+		perKey := make(map[string]int)
+		for range workers {
+			b.Restart()
+			b.Advance(jobTime / time.Duration(workers))
+			running = append(running, b.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 1, FreeSlots: new(1), Visibility: time.Hour})...)
+		}
+		for _, m := range running {
+			key := string(consumetest.KeyOf(m.Body))
+			perKey[key]++
+			if perKey[key] > limit || limit == 1 && m.Offset < last[key] {
+				b.T.Fatalf("%s has started out of turn, among %v", m.Body, consumetest.Offsets(running))
 			}
+			last[key] = m.Offset
+		}
+		mostChains = max(mostChains, countChains(b.Fixture, b.m, b.seg))
+		b.Ack("a", running)
+		all, running = append(all, running...), nil
+	}
+	wantEachOffsetOnce(t, all, queue.Offset(jobs))
+	b.WantValidCursors(b.m)
+	return mostChains
+}
+
+func TestOnlyTenantsThatStayAtTheirLimitGetChains(t *testing.T) {
+	for name, c := range map[string]struct {
+		limit   int
+		jobTime time.Duration
+		chains  bool
+	}{
+		"fast jobs, one at a time": {1, time.Second, false},
+		"fast jobs, two at a time": {2, time.Second, false},
+		"slow jobs, one at a time": {1, 20 * time.Second, true},
+		"slow jobs, two at a time": {2, 20 * time.Second, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				b := newContendedBacklog(t, nil, func(s *record.Subscription) { s.MaxInFlightPerKey = c.limit }, eachKey(12, tenantRound()))
+				if chains := b.work(t, 3*tenants, 12*tenants, c.limit, c.jobTime); chains > 0 != c.chains {
+					t.Errorf("up to %d tenants had chains", chains)
+				}
+			})
 		})
 	}
 }
 
-func TestChainingKeepsEachTenantsJobsInTurnAfterAFault(t *testing.T) {
+func TestRunningJobsOfManyTenantsShareLeaves(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		const jobs = 100
+		b := newContendedBacklog(t, nil, limitToOne, eachKey(jobs, "#key1"))
+		running := b.claimAll(1)
+		wantEachOffsetOnce(t, running, jobs)
+		leaves, chains, inFirst := b.CountLeaves(b.m, b.seg), countChains(b.Fixture, b.m, b.seg), b.Cursor(b.m, b.seg).InFlight()
+		if leaves == 0 || leaves > jobs/5 || chains > 0 || inFirst > jobs/4 {
+			t.Fatalf("%d leaves, %d chains and %d jobs in the first record; want most jobs in a few shared leaves", leaves, chains, inFirst)
+		}
+		b.Restart()
+		b.AddKeys(b.seg, true, "0key2 other")
+		b.WantClaim("beside a job in a shared leaf", 2, "other")
+		b.Ack("a", running[:1])
+		b.WantClaim("after its ack", 2, "0key2")
+	})
+}
+
+func TestLoweredLimitHoldsInSharedLeaves(t *testing.T) {
+	const keys = 300
+	withDistribution(t, limitToTwo, eachKey(keys, "#key1 #key2"), func(t *testing.T, b *contendedBacklog) {
+		b.Ack("a", b.held)
+		b.Advance(time.Millisecond)
+		sub := b.m.Subscriptions["sub"]
+		sub.MaxInFlightPerKey, sub.Modified = 1, b.Millis()
+		perKey := make(map[string]int)
+		for _, m := range b.claimAll(4) {
+			key := string(consumetest.KeyOf(m.Body))
+			perKey[key]++
+			if perKey[key] > 1 {
+				t.Fatalf("%s has two jobs running", key)
+			}
+		}
+		if len(perKey) < keys-len(b.held) {
+			t.Errorf("only %d keys have a job running", len(perKey))
+		}
+	})
+}
+
+func TestSortKeepsEachTenantsJobsInTurnAfterAFault(t *testing.T) {
 	eachKeyedKind(t, func(t *testing.T, change func(*record.Subscription)) {
 		consumetest.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 			b := newBusyTenants(t, plan, change)
-			if got, _ := b.Service.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1}); len(got.Deliveries) > 0 {
-				t.Fatal("a claim has exceeded the limit")
+			for range 2 { // to shared leaves, and on to chains
+				if got, _ := b.Service.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1}); len(got.Deliveries) > 0 {
+					t.Fatal("a claim has exceeded the limit")
+				}
+				b.Advance(cursors.MaxActiveTime)
 			}
 			b.WantValidCursors(b.m)
 			b.UseBareProcess()

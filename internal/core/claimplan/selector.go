@@ -1,4 +1,4 @@
-package consume
+package claimplan
 
 import (
 	"cmp"
@@ -37,29 +37,30 @@ type Selector struct {
 	Within *Span
 }
 
-// KeyHash identifies a key in a Selector. It is 0 for a message without a key, and stable enough to be stored.
-func KeyHash(key []byte) uint64 { return uint64(logview.HashKey(key)) }
+// Span is a range of messages in one segment.
+type Span struct {
+	Segment queue.SegmentID
+	record.OffsetRange
+}
 
 // The following methods accept a nil Selector, which restricts nothing.
 
-func (s *Selector) excludesFailed() bool { return s != nil && s.ExceptFailed }
+// ExcludesFailed returns ExceptFailed.
+func (s *Selector) ExcludesFailed() bool { return s != nil && s.ExceptFailed }
 
 func (s *Selector) isProbe() bool { return s != nil && s.Probe }
 
-func (s *Selector) span() *Span {
+// Span returns Within.
+func (s *Selector) Span() *Span {
 	if s == nil {
 		return nil
 	}
 	return s.Within
 }
 
-func (s *Selector) admitsSegment(id queue.SegmentID) bool {
-	return s.span() == nil || s.Within.Segment == id
-}
-
 // admits reports whether the messages of a due entry may be selected.
 func (s *Selector) admits(d *cursors.DueEntry) bool {
-	return !s.excludesFailed() || d.Retry != nil && d.Attempts == 0 && cursors.LastFailure(d.Retry.Reason) == ""
+	return !s.ExcludesFailed() || d.Retry != nil && d.Attempts == 0 && cursors.LastFailure(d.Retry.Reason) == ""
 }
 
 // excludedKeys returns ExceptKeys as a set, or nil if there are none.
@@ -76,8 +77,8 @@ func (s *Selector) excludedKeys() map[logview.KeyHash]bool {
 
 // applySelector restricts a scan to the messages that the request's selector admits.
 func (p *plan) applySelector(sc *cursors.Scanner) {
-	from, excluded := p.probeFrom, p.pass.req.selector.excludedKeys()
-	if span := p.pass.req.selector.span(); span != nil {
+	from, excluded := p.probeFrom, p.in.Selector.excludedKeys()
+	if span := p.in.Selector.Span(); span != nil {
 		from, sc.Until = span.Lo, span.Hi
 	}
 	if !p.sub.TracksKeys() {
@@ -88,19 +89,10 @@ func (p *plan) applySelector(sc *cursors.Scanner) {
 	}
 }
 
-// selectForTrigger completes the plan of a request with a selector.
-func (p *plan) selectForTrigger(ctx context.Context) error {
-	sc, err := p.scanWithSelector(ctx)
-	if err == nil {
-		p.adopt(sc)
-	}
-	return err
-}
-
 // scanWithSelector is like scanWithReserve, but starts at a recent message if the claim is a probe, and reserves
 // nothing for new messages within a span.
 func (p *plan) scanWithSelector(ctx context.Context) (_ *cursors.Scanner, err error) {
-	if p.pass.req.selector.span() != nil {
+	if p.in.Selector.Span() != nil {
 		return p.scan(ctx, scanOptions{})
 	}
 	if p.prefersRecent() {
@@ -118,7 +110,7 @@ func (p *plan) scanWithSelector(ctx context.Context) (_ *cursors.Scanner, err er
 
 // prefersRecent reports whether the plan is for a probe that may skip older messages.
 func (p *plan) prefersRecent() bool {
-	switch selector := p.pass.req.selector; {
+	switch selector := p.in.Selector; {
 	case !selector.isProbe():
 		return false
 	case p.sub.Fair:
@@ -131,7 +123,7 @@ func (p *plan) prefersRecent() bool {
 // probeStart returns the offset of the most recent message in the probe's window that the selector admits, or 0 if
 // there is none. If the subscription tracks keys, it returns the first message with that message's key instead.
 func (p *plan) probeStart(ctx context.Context) (start queue.Offset, _ error) {
-	selector := p.pass.req.selector
+	selector := p.in.Selector
 	var ranges []record.OffsetRange
 	for i := range p.due {
 		if selector.admits(&p.due[i]) {
@@ -153,7 +145,7 @@ func (p *plan) probeStart(ctx context.Context) (start queue.Offset, _ error) {
 	}
 	tracksKeys, excluded, startOf := p.sub.TracksKeys(), selector.excludedKeys(), make(map[logview.KeyHash]queue.Offset)
 	window := probeWindow(rangeset.Union(ranges), tracksKeys)
-	err := cursors.NewScanner(p.view, p.pass.now, p.Budget).EachKey(ctx, window, func(first queue.Offset, keys []logview.KeyHash) {
+	err := cursors.NewScanner(p.view, p.now, p.Budget).EachKey(ctx, window, func(first queue.Offset, keys []logview.KeyHash) {
 		for i, key := range keys {
 			if _, seen := startOf[key]; !seen || !tracksKeys || key == logview.NoKey {
 				startOf[key] = first + queue.Offset(i)
@@ -171,9 +163,9 @@ func (p *plan) probeStart(ctx context.Context) (start queue.Offset, _ error) {
 func (p *plan) skippableEnd(ctx context.Context) (queue.Offset, error) {
 	end := min(p.view.Head.Next, p.cur.Next+probeWindowFirst)
 	window := []record.OffsetRange{{Lo: p.cur.Next, Hi: max(p.cur.Next, end)}}
-	err := cursors.NewScanner(p.view, p.pass.now, p.Budget).EachKey(ctx, window, func(first queue.Offset, keys []logview.KeyHash) {
+	err := cursors.NewScanner(p.view, p.now, p.Budget).EachKey(ctx, window, func(first queue.Offset, keys []logview.KeyHash) {
 		for i, key := range keys {
-			if !slices.Contains(p.pass.req.selector.SkippableKeys, uint64(key)) {
+			if !slices.Contains(p.in.Selector.SkippableKeys, uint64(key)) {
 				end = min(end, first+queue.Offset(i)+1)
 				return
 			}
