@@ -25,6 +25,7 @@ var elsewhere = map[string]struct{ by, why string }{
 	"jobs.md: make bench NAME=jobs":             {"make test SUITE=bench", minutes},
 	"job-features.md: make bench NAME=features": {"make test SUITE=bench", minutes},
 	"single.md: make bench NAME=single":         {"make test SUITE=bench", minutes},
+	"tenants.md: make bench NAME=tenants":       {"make test SUITE=bench", minutes},
 	"steady.md: make bench NAME=steady":         {"make test SUITE=bench", minutes},
 	"transfers.md: make bench NAME=transfers":   {"make test SUITE=bench", minutes},
 	"postgres.md: go test -tags postgres":       {"./tests/perf/vacuum", "is a test with a server of its own"},
