@@ -386,30 +386,34 @@ func (s *scenario) archivedSegments() {
 }
 
 // cursorLeaves creates two cursors with leaves: one through many small claims, and one through a claimed message that
-// blocks the later messages of its key.
+// blocks the later messages of its key. Without fairness, those messages wait in the first record of a third cursor.
 func (s *scenario) cursorLeaves() {
 	const topic = "/v1/topics/scattered"
 	s.do("PUT "+topic, "")
 	s.do("PUT "+topic+"/subscriptions/single", `{"visibility_timeout":40000}`)
-	s.do("PUT "+topic+"/subscriptions/keyed", `{"ordering":"key","visibility_timeout":40000}`)
+	s.do("PUT "+topic+"/subscriptions/keyed", `{"ordering":"key","fair":true,"visibility_timeout":40000}`)
+	s.do("PUT "+topic+"/subscriptions/skipping", `{"ordering":"key","visibility_timeout":40000}`)
 	s.do("POST "+topic+"/messages", `{"messages":[{"key":"hot","body":"first"}]}`)
 	for i := range 200 { // a request's messages are sorted by key, so a single request would not interleave them
 		s.do("POST "+topic+"/messages", fmt.Sprintf(`{"messages":[{"key":"hot","body":"hot %[1]d"},{"key":"k%[1]d","body":"%[1]d"}]}`, i))
 	}
-	single, keyed := "POST "+topic+"/subscriptions/single", "POST "+topic+"/subscriptions/keyed"
+	single := "POST " + topic + "/subscriptions/single"
 	var r []string
 	for range 60 {
 		r = append(r, s.do(single+"/claims", `{"max_messages":1}`).Messages[0].Receipt)
 	}
 	s.do(single+"/ack", fmt.Sprintf(`{"receipts":[%q,%q]}`, r[1], r[40]))
 	s.do(single+"/release", fmt.Sprintf(`{"receipts":[%q],"delay":600}`, r[2]))
-	hot := s.do(keyed+"/claims", `{"max_messages":1}`).Messages[0].Receipt
-	s.do(keyed+"/claims", `{"max_messages":195}`)
-	s.do(keyed+"/claims", `{"max_messages":2}`)
+	for _, name := range []string{"keyed", "skipping"} {
+		keyed := "POST " + topic + "/subscriptions/" + name
+		first := s.do(keyed+"/claims", `{"max_messages":1}`).Messages[0].Receipt
+		s.do(keyed+"/claims", `{"max_messages":195}`)
+		s.do(keyed+"/claims", `{"max_messages":2}`)
+		s.record(step{Do: keyed + "/ack", Body: fmt.Sprintf(`{"receipts":[%q]}`, first)})
+	}
 	s.record(
 		step{Do: single + "/ack", Body: fmt.Sprintf(`{"receipts":[%q,%q,%q,%q]}`, r[0], r[1], r[2], r[59])},
 		step{Do: single + "/extend", Body: fmt.Sprintf(`{"receipts":[%q,%q],"visibility_timeout":50}`, r[5], r[40])},
-		step{Do: keyed + "/ack", Body: fmt.Sprintf(`{"receipts":[%q]}`, hot)},
 	)
 	m, err := s.system.Catalog.Reload(s.t.Context(), "scattered")
 	must(s.t, err)
@@ -419,7 +423,7 @@ func (s *scenario) cursorLeaves() {
 			must(s.t, err)
 			leaves++
 		}
-		if leaves == 0 {
+		if leaves == 0 && name != "skipping" {
 			s.t.Errorf("cursor of %s: got no leaves, want some", name)
 		}
 	}
@@ -491,7 +495,7 @@ func (s *scenario) subscriptions() []string {
 		"lost/subscriptions/look", "log/subscriptions/read", "log/subscriptions/part", "log/subscriptions/since",
 		"shared/subscriptions/read", "later/subscriptions/read", "on/subscriptions/read", "off/subscriptions/read",
 		"allowed/subscriptions/read", "kept/subscriptions/read", "brief/subscriptions/read", "history/subscriptions/read",
-		"archived/subscriptions/read", "scattered/subscriptions/single", "scattered/subscriptions/keyed",
+		"archived/subscriptions/read", "scattered/subscriptions/single", "scattered/subscriptions/keyed", "scattered/subscriptions/skipping",
 		"twig/subscriptions/read", "fenced/subscriptions/read", "sealed/subscriptions/read", "annexed/subscriptions/read",
 	}
 	return slices.DeleteFunc(all, func(path string) bool {
