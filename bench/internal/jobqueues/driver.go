@@ -44,5 +44,6 @@ type (
 func BuildDrivers(ctx context.Context, checkout sdkworker.Checkout, tools, dir string) (*driver.Programs, error) {
 	programs := driver.NewPrograms(checkout, "bench/internal/jobqueues/drivers", dir)
 	programs.UsePython("with_celery.py", filepath.Join(tools, "celery"))
-	return programs, programs.BuildTypeScript(ctx, filepath.Join(tools, "bullmq"), "driver.ts", "with_bullmq.ts", "with_floor.ts", "with_spillway.ts")
+	err := programs.BuildTypeScript(ctx, filepath.Join(tools, "bullmq"), "driver.ts", "with_bullmq.ts", "with_floor.ts", "with_spillway.ts")
+	return programs, err
 }

@@ -149,5 +149,6 @@ func BuildDrivers(ctx context.Context, checkout sdkworker.Checkout, tools, dir s
 	if typescript == nil {
 		return programs, nil
 	}
-	return programs, programs.BuildTypeScript(ctx, filepath.Join(tools, "pg-boss"), append(typescript, "driver.ts")...)
+	err := programs.BuildTypeScript(ctx, filepath.Join(tools, "pg-boss"), append(typescript, "driver.ts")...)
+	return programs, err
 }
